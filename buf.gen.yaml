@@ -6,7 +6,7 @@ plugins:
       - outputServices=grpc-js
       - forceLong=bigint
       - esModuleInterop=true
-      - importSuffix=.js
+      - importSuffix=.ts
       - oneof=unions-value
       - useExactTypes=false
       - useDate=false

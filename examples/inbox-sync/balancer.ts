@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { createServer, type IncomingMessage, request as httpRequest, type ServerResponse } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { SERVER_COUNT, type Servers } from './servers.js';
+import { SERVER_COUNT, type Servers } from './servers.ts';
 
 const RESTART_EVERY_MS = 1_000;
 

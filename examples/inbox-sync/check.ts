@@ -1,4 +1,4 @@
-import type { Device } from './device.js';
+import type { Device } from './device.ts';
 
 /** A message that the demo has sent. */
 export interface Sent {

@@ -1,8 +1,8 @@
 import { once } from 'node:events';
 import type { ServerResponse } from 'node:http';
 import { SeqError } from 'seqsvr/client';
-import { toJson } from './device.js';
-import { cursorIn, type Page } from './inbox.js';
+import { toJson } from './device.ts';
+import { cursorIn, type Page } from './inbox.ts';
 
 const RECONNECT_AFTER_MS = 1_000;
 /** Pings keep proxies from closing an idle stream, and let the page notice a dead one. */

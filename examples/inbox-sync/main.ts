@@ -3,11 +3,11 @@ import { readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { SeqClient } from 'seqsvr/client';
-import { runBalancer } from './balancer.js';
-import { findProblems, type Sent } from './check.js';
-import { Device } from './device.js';
-import { pidOfOwner } from './kill.js';
-import { Servers } from './servers.js';
+import { runBalancer } from './balancer.ts';
+import { findProblems, type Sent } from './check.ts';
+import { Device } from './device.ts';
+import { pidOfOwner } from './kill.ts';
+import { Servers } from './servers.ts';
 
 const USAGE = `Usage: node dist/examples/inbox-sync/main.js [options]
 

@@ -5,11 +5,11 @@ import type { AddressInfo } from 'node:net';
 import { text as readText } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { SeqClient, SeqError } from 'seqsvr/client';
-import { toJson } from './device.js';
-import { PING_EVERY_MS, serveEventSource } from './event-source.js';
-import { openFolder } from './folder-store.js';
-import { cursorIn, type Inboxes, inboxesOf, type Page, plainInboxesOf } from './inbox.js';
-import { type Draft, IdConflict, openPostgres, type Store, UnknownMessage } from './store.js';
+import { toJson } from './device.ts';
+import { PING_EVERY_MS, serveEventSource } from './event-source.ts';
+import { openFolder } from './folder-store.ts';
+import { cursorIn, type Inboxes, inboxesOf, type Page, plainInboxesOf } from './inbox.ts';
+import { type Draft, IdConflict, openPostgres, type Store, UnknownMessage } from './store.ts';
 
 /** Longer than the takeover of a dead AllocSvr's sections. */
 const CALL_TIMEOUT_MS = 10_000;

@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { ServerSettings } from './server.js';
+import type { ServerSettings } from './server.ts';
 
 export const SERVER_COUNT = 2;
 const ATTEMPTS_MAX = 10;

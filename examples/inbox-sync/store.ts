@@ -1,6 +1,6 @@
 import type { Pool, PoolClient } from 'pg';
 import { RolledBack } from 'seqsvr/client';
-import { installMark, raiseMarks } from './mark.js';
+import { installMark, raiseMarks } from './mark.ts';
 
 export interface Draft {
   /** Chosen by the sender, and the same in every resend: letters, digits and hyphens. */

@@ -1,5 +1,5 @@
-import { groupByHistory, type NodeIdentity } from '../model/identity.js';
-import { misdirected } from '../rpc/misdirected.js';
+import { groupByHistory, type NodeIdentity } from '../model/identity.ts';
+import { misdirected } from '../rpc/misdirected.ts';
 
 /** What the node at `address` has said about its history. */
 export interface NodeBallot {

@@ -1,15 +1,15 @@
-import { type Clock, isoTime } from '../base/clock.js';
-import { type ConnectionFault, type ErrorCode, optional, SeqError } from '../base/errors.js';
-import { bareHostOf } from '../model/address.js';
-import { waitingJumpText } from '../model/jump.js';
-import type { RoutingTable } from '../model/routing.js';
-import { type StoreFault, storeFaultOf } from '../model/store-health.js';
-import type { ChannelPool } from '../rpc/client/channel-pool.js';
-import { versionToWire } from '../rpc/codec/model.js';
-import type { Alarm, AllocMember, GetStatusResponse, StoreMember, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.js';
-import type { Version } from '../rpc/gen/seqsvr/v1/common.js';
-import { discoverStatus } from './discovery.js';
-import { tokensIn, tokenWarnings } from './token-warnings.js';
+import { type Clock, isoTime } from '../base/clock.ts';
+import { type ConnectionFault, type ErrorCode, optional, SeqError } from '../base/errors.ts';
+import { bareHostOf } from '../model/address.ts';
+import { waitingJumpText } from '../model/jump.ts';
+import type { RoutingTable } from '../model/routing.ts';
+import { type StoreFault, storeFaultOf } from '../model/store-health.ts';
+import type { ChannelPool } from '../rpc/client/channel-pool.ts';
+import { versionToWire } from '../rpc/codec/model.ts';
+import type { Alarm, AllocMember, GetStatusResponse, StoreMember, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.ts';
+import type { Version } from '../rpc/gen/seqsvr/v1/common.ts';
+import { discoverStatus } from './discovery.ts';
+import { tokensIn, tokenWarnings } from './token-warnings.ts';
 
 /** A node's status, or the error from requesting it. */
 export interface NodeAnswer {

@@ -1,16 +1,16 @@
-import { AttemptErrors } from '../base/attempt-errors.js';
-import { sleep } from '../base/clock.js';
-import { formatDuration } from '../base/duration.js';
-import { invalid, optional, refusalOf, SeqError } from '../base/errors.js';
-import { GrowingTimeout } from '../base/growing-timeout.js';
-import { isDialable, splitAddress } from '../model/address.js';
-import { gatewayAddressOf, type RoutingTable } from '../model/routing.js';
-import { tableFromWire } from '../rpc/codec/model.js';
-import { mainFaultOf } from '../rpc/connection-fault.js';
-import { fetchStatuses, type NodeAnswer, type QueryOptions } from './cluster-health.js';
-import { discoverRoute } from './discovery.js';
-import { sightingsIn } from './histories.js';
-import { type ChoiceOptions, chooseCluster, type NodeBallot } from './cluster-choice.js';
+import { AttemptErrors } from '../base/attempt-errors.ts';
+import { sleep } from '../base/clock.ts';
+import { formatDuration } from '../base/duration.ts';
+import { invalid, optional, refusalOf, SeqError } from '../base/errors.ts';
+import { GrowingTimeout } from '../base/growing-timeout.ts';
+import { isDialable, splitAddress } from '../model/address.ts';
+import { gatewayAddressOf, type RoutingTable } from '../model/routing.ts';
+import { tableFromWire } from '../rpc/codec/model.ts';
+import { mainFaultOf } from '../rpc/connection-fault.ts';
+import { fetchStatuses, type NodeAnswer, type QueryOptions } from './cluster-health.ts';
+import { discoverRoute } from './discovery.ts';
+import { sightingsIn } from './histories.ts';
+import { type ChoiceOptions, chooseCluster, type NodeBallot } from './cluster-choice.ts';
 
 /** The timeout for one call to one node, so that a dead node cannot use up the whole command's time. */
 export const ATTEMPT_LIMIT_MS = 1_000;

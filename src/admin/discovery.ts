@@ -1,10 +1,10 @@
-import { budgetOf, type Clock } from '../base/clock.js';
-import { SeqError } from '../base/errors.js';
-import { GATEWAY_ID } from '../model/routing.js';
-import type { ChannelCallOptions } from '../rpc/client/channel.js';
-import type { ChannelPool } from '../rpc/client/channel-pool.js';
-import { AdminServiceService as Admin, type GetStatusResponse } from '../rpc/gen/seqsvr/v1/admin.js';
-import { type GetRouteResponse, RouteServiceService as Route } from '../rpc/gen/seqsvr/v1/seq.js';
+import { budgetOf, type Clock } from '../base/clock.ts';
+import { SeqError } from '../base/errors.ts';
+import { GATEWAY_ID } from '../model/routing.ts';
+import type { ChannelCallOptions } from '../rpc/client/channel.ts';
+import type { ChannelPool } from '../rpc/client/channel-pool.ts';
+import { AdminServiceService as Admin, type GetStatusResponse } from '../rpc/gen/seqsvr/v1/admin.ts';
+import { type GetRouteResponse, RouteServiceService as Route } from '../rpc/gen/seqsvr/v1/seq.ts';
 
 // Every inspection of a cluster begins with one of these calls. If a gateway answers, they look for its store.
 

@@ -1,11 +1,11 @@
-import { SeqError } from '../base/errors.js';
-import { groupByHistory, type NodeIdentity, nodeIdentityOf } from '../model/identity.js';
-import type { RoutingTable } from '../model/routing.js';
-import { NO_SETS } from '../model/sets.js';
-import { setMapFromWire, tableFromWire } from '../rpc/codec/model.js';
-import type { GetRouteResponse } from '../rpc/gen/seqsvr/v1/seq.js';
-import { type Inspection, leaderAmong, type NodeAnswer, type QueryOptions, type Split } from './cluster-health.js';
-import { discoverRoute } from './discovery.js';
+import { SeqError } from '../base/errors.ts';
+import { groupByHistory, type NodeIdentity, nodeIdentityOf } from '../model/identity.ts';
+import type { RoutingTable } from '../model/routing.ts';
+import { NO_SETS } from '../model/sets.ts';
+import { setMapFromWire, tableFromWire } from '../rpc/codec/model.ts';
+import type { GetRouteResponse } from '../rpc/gen/seqsvr/v1/seq.ts';
+import { type Inspection, leaderAmong, type NodeAnswer, type QueryOptions, type Split } from './cluster-health.ts';
+import { discoverRoute } from './discovery.ts';
 
 /** The history to which the node at `address` belongs, according to its own routing table. */
 export interface Sighting {

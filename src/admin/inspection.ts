@@ -1,19 +1,19 @@
 import { isIP } from 'node:net';
 import { checkServerIdentity, connect } from 'node:tls';
-import { budgetOf, type Clock } from '../base/clock.js';
-import { SeqError } from '../base/errors.js';
-import { bareHostOf, splitAddress } from '../model/address.js';
-import type { RoutingTable } from '../model/routing.js';
-import { principalOfAltNames } from '../rpc/auth/access.js';
+import { budgetOf, type Clock } from '../base/clock.ts';
+import { SeqError } from '../base/errors.ts';
+import { bareHostOf, splitAddress } from '../model/address.ts';
+import type { RoutingTable } from '../model/routing.ts';
+import { principalOfAltNames } from '../rpc/auth/access.ts';
 import {
   fetchStatuses,
   type Inspection,
   misplacedNodesOf,
   type NodeAnswer,
   type QueryOptions,
-} from './cluster-health.js';
-import { fetchSighting, withHistories } from './histories.js';
-import { ATTEMPT_LIMIT_MS, ClusterSearch, isDenied, type SearchOptions } from './cluster-search.js';
+} from './cluster-health.ts';
+import { fetchSighting, withHistories } from './histories.ts';
+import { ATTEMPT_LIMIT_MS, ClusterSearch, isDenied, type SearchOptions } from './cluster-search.ts';
 
 /** Queries all nodes of the routing table concurrently, and then any further nodes that the stores report. */
 export async function inspectCluster(endpoints: readonly string[], options: SearchOptions): Promise<Inspection> {

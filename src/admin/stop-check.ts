@@ -1,8 +1,8 @@
-import { SeqError, show } from '../base/errors.js';
-import { isFollowing } from '../model/store-health.js';
-import type { StoreMember, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.js';
-import type { AllocView, GetArbiterResponse } from '../rpc/gen/seqsvr/v1/placement.js';
-import { type Inspection, leaderAmong, memberFaultOf, type NodeAnswer, type Split, viewOf } from './cluster-health.js';
+import { SeqError, show } from '../base/errors.ts';
+import { isFollowing } from '../model/store-health.ts';
+import type { StoreMember, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.ts';
+import type { AllocView, GetArbiterResponse } from '../rpc/gen/seqsvr/v1/placement.ts';
+import { type Inspection, leaderAmong, memberFaultOf, type NodeAnswer, type Split, viewOf } from './cluster-health.ts';
 
 /** What is known about a cluster. */
 export interface StopFacts extends Inspection {

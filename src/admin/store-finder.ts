@@ -1,14 +1,14 @@
-import { type Clock, sleep } from '../base/clock.js';
-import { formatDuration } from '../base/duration.js';
-import { SeqError } from '../base/errors.js';
-import type { Random } from '../base/random.js';
-import { isDialable } from '../model/address.js';
-import type { ChannelPool } from '../rpc/client/channel-pool.js';
-import type { GetStatusResponse, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.js';
-import { CallBudget, callLeader, leaderAddressIn, type LeaderSearch, type Send } from '../store/client/retry.js';
-import { fetchStatuses, type NodeAnswer } from './cluster-health.js';
-import type { ChoiceOptions } from './cluster-choice.js';
-import { ClusterSearch, STORES_MAX } from './cluster-search.js';
+import { type Clock, sleep } from '../base/clock.ts';
+import { formatDuration } from '../base/duration.ts';
+import { SeqError } from '../base/errors.ts';
+import type { Random } from '../base/random.ts';
+import { isDialable } from '../model/address.ts';
+import type { ChannelPool } from '../rpc/client/channel-pool.ts';
+import type { GetStatusResponse, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.ts';
+import { CallBudget, callLeader, leaderAddressIn, type LeaderSearch, type Send } from '../store/client/retry.ts';
+import { fetchStatuses, type NodeAnswer } from './cluster-health.ts';
+import type { ChoiceOptions } from './cluster-choice.ts';
+import { ClusterSearch, STORES_MAX } from './cluster-search.ts';
 
 /** The longest attempt at a change: the server's own limit plus time for the network. */
 const CALL_LIMIT_MS = 31_000;

@@ -1,4 +1,4 @@
-import type { GetStatusResponse, TokenSummary } from '../rpc/gen/seqsvr/v1/admin.js';
+import type { GetStatusResponse, TokenSummary } from '../rpc/gen/seqsvr/v1/admin.ts';
 
 /** A gateway reports every 2 s. An older report may come from a process that has ended. */
 const GATEWAY_REPORT_MAX_MS = 6_000;

@@ -1,4 +1,4 @@
-import { type Clock, sleep } from '../base/clock.js';
+import { type Clock, sleep } from '../base/clock.ts';
 
 /** How long a drain continues after a section last left, however much time its stop allows. */
 export const DRAIN_STALL_LIMIT_MS = 20_000;

@@ -1,17 +1,17 @@
-import { type Clock, sleep } from '../base/clock.js';
-import { messageOf, SeqError } from '../base/errors.js';
-import type { Observer } from '../base/observer.js';
-import { FairQueue } from '../base/scheduler.js';
-import type { Assignment, Draining, StoreCall } from '../store/client/client.js';
-import type { OwnedSections } from './counters/owned-sections.js';
-import type { SectionAllocator } from './counters/section-allocator.js';
-import { DrainDeadline } from './drain-deadline.js';
-import type { AllocEvent } from './events.js';
-import type { HandoffCoordinator, SavedCounters } from './handoff/handoff.js';
-import type { SealedSection } from './handoff/holds.js';
-import { WORK_PER_TURN } from './handoff/limits.js';
-import { INSTALL_LIMIT_MS } from './handoff/receiver.js';
-import type { RoutingState } from './routing-state.js';
+import { type Clock, sleep } from '../base/clock.ts';
+import { messageOf, SeqError } from '../base/errors.ts';
+import type { Observer } from '../base/observer.ts';
+import { FairQueue } from '../base/scheduler.ts';
+import type { Assignment, Draining, StoreCall } from '../store/client/client.ts';
+import type { OwnedSections } from './counters/owned-sections.ts';
+import type { SectionAllocator } from './counters/section-allocator.ts';
+import { DrainDeadline } from './drain-deadline.ts';
+import type { AllocEvent } from './events.ts';
+import type { HandoffCoordinator, SavedCounters } from './handoff/handoff.ts';
+import type { SealedSection } from './handoff/holds.ts';
+import { WORK_PER_TURN } from './handoff/limits.ts';
+import { INSTALL_LIMIT_MS } from './handoff/receiver.ts';
+import type { RoutingState } from './routing-state.ts';
 
 /** How often the store is polled for progress and for successors. */
 const STORE_POLL_EVERY_MS = 200;

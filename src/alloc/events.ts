@@ -1,8 +1,8 @@
-import type { SeqError } from '../base/errors.js';
-import type { ClockJumpKind } from '../model/clock-jump.js';
-import type { AllocId, Epoch, Incarnation, SectionId, Seq } from '../model/ids.js';
-import type { Version } from '../model/version.js';
-import type { AdvanceOrigin } from './types.js';
+import type { SeqError } from '../base/errors.ts';
+import type { ClockJumpKind } from '../model/clock-jump.ts';
+import type { AllocId, Epoch, Incarnation, SectionId, Seq } from '../model/ids.ts';
+import type { Version } from '../model/version.ts';
+import type { AdvanceOrigin } from './types.ts';
 
 /**
  * A frequent event that is emitted through an EventThrottle. `leftOutCount` is the number of similar events that were

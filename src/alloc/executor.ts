@@ -1,12 +1,12 @@
-import { unreachable } from '../base/assert.js';
-import type { Clock, Instant } from '../base/clock.js';
-import { type Seq, type Slot, toSeq } from '../model/ids.js';
-import { floorRefusal, type Result } from '../model/operation.js';
-import { AdvanceLimiter, type AdvanceLimits, DEFAULT_ADVANCE_LIMITS, FREE_COUNT_MAX } from './api/limits.js';
-import type { SectionAllocator } from './counters/section-allocator.js';
-import type { StabilityTracker } from './readers/stability.js';
-import type { AdvanceOrigin, CallOrigin, CounterLocation, LocatedOperation } from './types.js';
-import type { CallSource } from '../base/caller.js';
+import { unreachable } from '../base/assert.ts';
+import type { Clock, Instant } from '../base/clock.ts';
+import { type Seq, type Slot, toSeq } from '../model/ids.ts';
+import { floorRefusal, type Result } from '../model/operation.ts';
+import { AdvanceLimiter, type AdvanceLimits, DEFAULT_ADVANCE_LIMITS, FREE_COUNT_MAX } from './api/limits.ts';
+import type { SectionAllocator } from './counters/section-allocator.ts';
+import type { StabilityTracker } from './readers/stability.ts';
+import type { AdvanceOrigin, CallOrigin, CounterLocation, LocatedOperation } from './types.ts';
+import type { CallSource } from '../base/caller.ts';
 
 /** An advance that skips more numbers than this leaves an audit line. */
 const LARGE_ADVANCE = 1_000_000n;

@@ -1,9 +1,9 @@
 import { readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { writeFileDurably } from '../base/durable-file.js';
-import { hasCode, optional } from '../base/errors.js';
-import type { KnownStores } from '../store/client/client.js';
-import { makePrivateFolder, OWNER_ONLY } from '../base/private-files.js';
+import { writeFileDurably } from '../base/durable-file.ts';
+import { hasCode, optional } from '../base/errors.ts';
+import type { KnownStores } from '../store/client/client.ts';
+import { makePrivateFolder, OWNER_ONLY } from '../base/private-files.ts';
 
 const FILE = 'stores.json';
 /** A cluster has at most 7 members, even during a membership change. A file with far more is invalid. */

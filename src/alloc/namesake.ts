@@ -1,12 +1,12 @@
-import type { Clock } from '../base/clock.js';
-import { refusalOf, SeqError } from '../base/errors.js';
-import type { RoutingTable } from '../model/routing.js';
-import { probeAlloc } from '../rpc/client/alloc-probe.js';
-import { type FindNamesakeResponse, StoreServiceService } from '../rpc/gen/seqsvr/v1/store.js';
-import type { Transport } from '../rpc/transport.js';
-import type { StoreClient } from '../store/client/client.js';
-import type { StoreCall } from '../store/client/retry.js';
-import { NameInUseError } from './registration.js';
+import type { Clock } from '../base/clock.ts';
+import { refusalOf, SeqError } from '../base/errors.ts';
+import type { RoutingTable } from '../model/routing.ts';
+import { probeAlloc } from '../rpc/client/alloc-probe.ts';
+import { type FindNamesakeResponse, StoreServiceService } from '../rpc/gen/seqsvr/v1/store.ts';
+import type { Transport } from '../rpc/transport.ts';
+import type { StoreClient } from '../store/client/client.ts';
+import type { StoreCall } from '../store/client/retry.ts';
+import { NameInUseError } from './registration.ts';
 
 /** Without an answer in this time, the address counts as this process's own. */
 const ASK_LIMIT_MS = 1_000;

@@ -1,29 +1,29 @@
-import { type Clock, type Instant } from '../base/clock.js';
-import { refusalOf, SeqError } from '../base/errors.js';
-import { EventThrottle } from '../base/observer.js';
-import { TokenBucket } from '../base/token-bucket.js';
-import { inSlices } from '../base/slices.js';
-import type { UnderWay } from '../base/under-way.js';
-import { type Geometry, locate } from '../model/geometry.js';
-import { type AllocId, type Incarnation, parseUid, type SectionId } from '../model/ids.js';
-import { keysNotServedError, locateKey, publicNameOf } from '../model/keys.js';
-import { costOf, type OperationOf, type OperationType, type Result, type Results } from '../model/operation.js';
-import type { RoutingTable } from '../model/routing.js';
-import { isNewer, type Version } from '../model/version.js';
-import type { Locator } from '../service/codec.js';
-import type { Assignment, Registration } from '../store/client/client.js';
-import type { AdvanceLimits } from './api/limits.js';
-import type { OwnedSections } from './counters/owned-sections.js';
-import { SectionAllocator } from './counters/section-allocator.js';
-import { type SectionStats, sectionStatsOf } from './counters/section-stats.js';
-import { Executor, type LargeAdvance } from './executor.js';
-import { INSTALL_LIMIT_MS } from './handoff/receiver.js';
-import type { HandoffSender } from './handoff/sender.js';
-import type { ServingGuard } from './lease/serving-guard.js';
-import { Ownership, type OwnershipOptions } from './ownership.js';
-import type { EndedReservation } from './readers/delay-log.js';
-import type { HoldExplanation, StabilityStats, StabilityTracker } from './readers/stability.js';
-import type { RoutingState } from './routing-state.js';
+import { type Clock, type Instant } from '../base/clock.ts';
+import { refusalOf, SeqError } from '../base/errors.ts';
+import { EventThrottle } from '../base/observer.ts';
+import { TokenBucket } from '../base/token-bucket.ts';
+import { inSlices } from '../base/slices.ts';
+import type { UnderWay } from '../base/under-way.ts';
+import { type Geometry, locate } from '../model/geometry.ts';
+import { type AllocId, type Incarnation, parseUid, type SectionId } from '../model/ids.ts';
+import { keysNotServedError, locateKey, publicNameOf } from '../model/keys.ts';
+import { costOf, type OperationOf, type OperationType, type Result, type Results } from '../model/operation.ts';
+import type { RoutingTable } from '../model/routing.ts';
+import { isNewer, type Version } from '../model/version.ts';
+import type { Locator } from '../service/codec.ts';
+import type { Assignment, Registration } from '../store/client/client.ts';
+import type { AdvanceLimits } from './api/limits.ts';
+import type { OwnedSections } from './counters/owned-sections.ts';
+import { SectionAllocator } from './counters/section-allocator.ts';
+import { type SectionStats, sectionStatsOf } from './counters/section-stats.ts';
+import { Executor, type LargeAdvance } from './executor.ts';
+import { INSTALL_LIMIT_MS } from './handoff/receiver.ts';
+import type { HandoffSender } from './handoff/sender.ts';
+import type { ServingGuard } from './lease/serving-guard.ts';
+import { Ownership, type OwnershipOptions } from './ownership.ts';
+import type { EndedReservation } from './readers/delay-log.ts';
+import type { HoldExplanation, StabilityStats, StabilityTracker } from './readers/stability.ts';
+import type { RoutingState } from './routing-state.ts';
 import type {
   CallOrigin,
   Confirmed,
@@ -31,8 +31,8 @@ import type {
   LocatedOperation,
   RoutingUpdatesSent,
   WaitContext,
-} from './types.js';
-import { describeCaller } from '../base/caller.js';
+} from './types.ts';
+import { describeCaller } from '../base/caller.ts';
 
 /** Maximum number of waiting calls over all sections. */
 const WAITERS_MAX = 20_000;

@@ -1,10 +1,10 @@
-import { type Clock, sleep } from '../base/clock.js';
-import { SeqError } from '../base/errors.js';
-import type { Observer } from '../base/observer.js';
-import { backoffMs, type Random } from '../base/random.js';
-import type { Caller, Registration, StoreClient } from '../store/client/client.js';
-import type { StoreCall } from '../store/client/retry.js';
-import type { AllocEvent } from './events.js';
+import { type Clock, sleep } from '../base/clock.ts';
+import { SeqError } from '../base/errors.ts';
+import type { Observer } from '../base/observer.ts';
+import { backoffMs, type Random } from '../base/random.ts';
+import type { Caller, Registration, StoreClient } from '../store/client/client.ts';
+import type { StoreCall } from '../store/client/retry.ts';
+import type { AllocEvent } from './events.ts';
 
 /** Timeout of one attempt. Registration is retried until it succeeds or is aborted. */
 const REGISTER_TIMEOUT_MS = 5_000;

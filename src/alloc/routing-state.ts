@@ -1,15 +1,15 @@
-import { assert } from '../base/assert.js';
-import { Canceller, type CancelSignal } from '../base/cancellation.js';
-import { type Clock, sleep } from '../base/clock.js';
-import { activeAllocsOf } from '../model/active.js';
-import type { AllocId, SectionId } from '../model/ids.js';
-import { type RoutingDelta, TableHistory } from '../model/routing-delta.js';
-import type { Owner, RoutingIndex, RoutingTable } from '../model/routing.js';
-import { NO_SETS, type SetMap } from '../model/sets.js';
-import { isNewer, type Version } from '../model/version.js';
-import { deltaToWire, tableToWire } from '../rpc/codec/model.js';
-import type { RoutingUpdate } from '../service/codec.js';
-import type { RoutingUpdatesSent } from './types.js';
+import { assert } from '../base/assert.ts';
+import { Canceller, type CancelSignal } from '../base/cancellation.ts';
+import { type Clock, sleep } from '../base/clock.ts';
+import { activeAllocsOf } from '../model/active.ts';
+import type { AllocId, SectionId } from '../model/ids.ts';
+import { type RoutingDelta, TableHistory } from '../model/routing-delta.ts';
+import type { Owner, RoutingIndex, RoutingTable } from '../model/routing.ts';
+import { NO_SETS, type SetMap } from '../model/sets.ts';
+import { isNewer, type Version } from '../model/version.ts';
+import { deltaToWire, tableToWire } from '../rpc/codec/model.ts';
+import type { RoutingUpdate } from '../service/codec.ts';
+import type { RoutingUpdatesSent } from './types.ts';
 
 /** The newest routing table of an AllocSvr, its recent history, and the calls that wait for a newer one. */
 export class RoutingState {

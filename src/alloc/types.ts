@@ -1,8 +1,8 @@
-import type { SeqError } from '../base/errors.js';
-import type { SectionId, Slot } from '../model/ids.js';
-import type { Operation } from '../model/operation.js';
-import type { SectionAllocator } from './counters/section-allocator.js';
-import type { CallSource } from '../base/caller.js';
+import type { SeqError } from '../base/errors.ts';
+import type { SectionId, Slot } from '../model/ids.ts';
+import type { Operation } from '../model/operation.ts';
+import type { SectionAllocator } from './counters/section-allocator.ts';
+import type { CallSource } from '../base/caller.ts';
 
 /** The counter of a uid or a key. */
 export interface CounterLocation {

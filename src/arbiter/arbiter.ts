@@ -1,13 +1,13 @@
-import { SeqError } from '../base/errors.js';
-import type { AllocId, Incarnation } from '../model/ids.js';
-import type { ProbeReport, RenewalOrders } from '../model/probes.js';
-import type { Move } from './cluster-view.js';
-import { ArbiterTerm, type ArbiterStatus } from './leader-term.js';
-import type { SectionLoad } from './load.js';
-import { type RequestedRange, type OperatorRequest, rebalanceRequest, moveRequest } from './operator-requests.js';
-import type { PlannerInput } from './planner-input.js';
-import { type PlanResult, previewStep } from './planner.js';
-import type { ArbiterOptions } from './port.js';
+import { SeqError } from '../base/errors.ts';
+import type { AllocId, Incarnation } from '../model/ids.ts';
+import type { ProbeReport, RenewalOrders } from '../model/probes.ts';
+import type { Move } from './cluster-view.ts';
+import { ArbiterTerm, type ArbiterStatus } from './leader-term.ts';
+import type { SectionLoad } from './load.ts';
+import { type RequestedRange, type OperatorRequest, rebalanceRequest, moveRequest } from './operator-requests.ts';
+import type { PlannerInput } from './planner-input.ts';
+import { type PlanResult, previewStep } from './planner.ts';
+import type { ArbiterOptions } from './port.ts';
 
 /** Options of an operator request. A dry run returns the moves without proposing them. */
 export interface RequestOptions {

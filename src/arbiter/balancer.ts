@@ -1,7 +1,7 @@
-import { assert } from '../base/assert.js';
-import { type Incarnation, toSectionId } from '../model/ids.js';
-import { appendRange } from '../model/window.js';
-import type { Candidate, OwnedRange, Move, ViewRange } from './cluster-view.js';
+import { assert } from '../base/assert.ts';
+import { type Incarnation, toSectionId } from '../model/ids.ts';
+import { appendRange } from '../model/window.ts';
+import type { Candidate, OwnedRange, Move, ViewRange } from './cluster-view.ts';
 
 /**
  * The tolerated gap between the heaviest and the lightest target, as a fraction of an even share. Moves pause their

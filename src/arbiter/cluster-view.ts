@@ -1,7 +1,7 @@
-import { type AllocId, type Incarnation, type SectionId, toSectionId } from '../model/ids.js';
-import type { LeaseTerms } from '../model/lease.js';
-import type { Policy } from '../model/policy.js';
-import type { Version } from '../model/version.js';
+import { type AllocId, type Incarnation, type SectionId, toSectionId } from '../model/ids.ts';
+import type { LeaseTerms } from '../model/lease.ts';
+import type { Policy } from '../model/policy.ts';
+import type { Version } from '../model/version.ts';
 
 /** A registered AllocSvr and its newest incarnation. */
 export interface Candidate {

@@ -1,18 +1,18 @@
-import type { Clock, Instant } from '../base/clock.js';
-import { messageOf, SeqError } from '../base/errors.js';
-import type { AllocId, Incarnation } from '../model/ids.js';
-import { LeaseWait, waitMsOf } from '../model/lease.js';
-import type { ClusterView } from './cluster-view.js';
-import { type MassFailure, detectMassFailure, Liveness } from './liveness.js';
-import { LoadTracker, type SectionLoad } from './load.js';
-import { type OperatorRequest, OperatorRequestQueue } from './operator-requests.js';
-import { RebalancePacer } from './pacer.js';
-import { type PlannerInput, PlacementIndex } from './planner-input.js';
-import { nextStep, type Step } from './planner.js';
-import type { ArbiterOptions, Decision } from './port.js';
-import { ProbeTracker } from './probe-tracker.js';
-import { REASONS } from './reasons.js';
-import { ReplyTracker } from './reply-tracker.js';
+import type { Clock, Instant } from '../base/clock.ts';
+import { messageOf, SeqError } from '../base/errors.ts';
+import type { AllocId, Incarnation } from '../model/ids.ts';
+import { LeaseWait, waitMsOf } from '../model/lease.ts';
+import type { ClusterView } from './cluster-view.ts';
+import { type MassFailure, detectMassFailure, Liveness } from './liveness.ts';
+import { LoadTracker, type SectionLoad } from './load.ts';
+import { type OperatorRequest, OperatorRequestQueue } from './operator-requests.ts';
+import { RebalancePacer } from './pacer.ts';
+import { type PlannerInput, PlacementIndex } from './planner-input.ts';
+import { nextStep, type Step } from './planner.ts';
+import type { ArbiterOptions, Decision } from './port.ts';
+import { ProbeTracker } from './probe-tracker.ts';
+import { REASONS } from './reasons.ts';
+import { ReplyTracker } from './reply-tracker.ts';
 
 /** The longest time between two evaluations. */
 const EVALUATE_EVERY_MS = 500;

@@ -1,8 +1,8 @@
-import type { Instant } from '../base/clock.js';
-import type { AllocId, Incarnation } from '../model/ids.js';
-import { type LeaseTerms, LeaseWait, shortestMs } from '../model/lease.js';
-import type { PlannerInput } from './planner-input.js';
-import { listNames } from './reasons.js';
+import type { Instant } from '../base/clock.ts';
+import type { AllocId, Incarnation } from '../model/ids.ts';
+import { type LeaseTerms, LeaseWait, shortestMs } from '../model/lease.ts';
+import type { PlannerInput } from './planner-input.ts';
+import { listNames } from './reasons.ts';
 
 /** For this many lease waits, a silent AllocSvr that lost its sections still counts towards a mass failure. */
 const RECENT_WAITS = 3;

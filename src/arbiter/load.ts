@@ -1,5 +1,5 @@
-import type { Incarnation, SectionId } from '../model/ids.js';
-import type { LoadMap } from './cluster-view.js';
+import type { Incarnation, SectionId } from '../model/ids.ts';
+import type { LoadMap } from './cluster-view.ts';
 
 /** How often a section is called, as its owner measured it. */
 export interface SectionLoad {

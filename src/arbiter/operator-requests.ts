@@ -1,10 +1,10 @@
-import { invalid, SeqError } from '../base/errors.js';
-import type { AllocId, Incarnation } from '../model/ids.js';
-import { mergeAdjacent } from './balancer.js';
-import { type Candidate, clipRanges, type OwnedRange, type Move, type ViewRange } from './cluster-view.js';
-import { isOrphan, type PlannerInput, PlacementIndex, eligibleTargets } from './planner-input.js';
-import { batchOf, planForcedRebalance } from './planner.js';
-import { REASONS } from './reasons.js';
+import { invalid, SeqError } from '../base/errors.ts';
+import type { AllocId, Incarnation } from '../model/ids.ts';
+import { mergeAdjacent } from './balancer.ts';
+import { type Candidate, clipRanges, type OwnedRange, type Move, type ViewRange } from './cluster-view.ts';
+import { isOrphan, type PlannerInput, PlacementIndex, eligibleTargets } from './planner-input.ts';
+import { batchOf, planForcedRebalance } from './planner.ts';
+import { REASONS } from './reasons.ts';
 
 /** Maximum operator requests that are queued or in progress. Further ones are rejected. */
 const REQUESTS_MAX = 16;

@@ -1,8 +1,8 @@
-import type { Instant } from '../base/clock.js';
-import { isSame, NO_VERSION, type Version } from '../model/version.js';
-import type { Liveness } from './liveness.js';
-import { hasMoves, type PlannerInput, PlacementIndex, eligibleTargets } from './planner-input.js';
-import type { Pacing, Step } from './planner.js';
+import type { Instant } from '../base/clock.ts';
+import { isSame, NO_VERSION, type Version } from '../model/version.ts';
+import type { Liveness } from './liveness.ts';
+import { hasMoves, type PlannerInput, PlacementIndex, eligibleTargets } from './planner-input.ts';
+import type { Pacing, Step } from './planner.ts';
 
 /** A new set is assigned once no new AllocSvr has appeared for this long, so all that start together get a share. */
 const SETTLE_MS = 500;

@@ -1,6 +1,6 @@
-import { wantsOneActive } from '../model/active.js';
-import type { AllocId, Incarnation } from '../model/ids.js';
-import { type WeightedRange, weightedRangesOf, type WeightedCandidate, weightsOf } from './balancer.js';
+import { wantsOneActive } from '../model/active.ts';
+import type { AllocId, Incarnation } from '../model/ids.ts';
+import { type WeightedRange, weightedRangesOf, type WeightedCandidate, weightsOf } from './balancer.ts';
 import {
   type Candidate,
   clipRanges,
@@ -8,7 +8,7 @@ import {
   type OwnedRange,
   type LoadMap,
   sectionsIn,
-} from './cluster-view.js';
+} from './cluster-view.ts';
 
 /** Everything that the planner reads. The same input always produces the same plan. */
 export interface PlannerInput {

@@ -1,5 +1,5 @@
-import { assert } from '../base/assert.js';
-import type { AllocId, Incarnation } from '../model/ids.js';
+import { assert } from '../base/assert.ts';
+import type { AllocId, Incarnation } from '../model/ids.ts';
 import {
   limitSections,
   bySection,
@@ -10,7 +10,7 @@ import {
   type WeightedRange,
   type WeightedCandidate,
   weightOf,
-} from './balancer.js';
+} from './balancer.ts';
 import {
   type Candidate,
   type Move,
@@ -19,8 +19,8 @@ import {
   type Plan,
   sectionsIn,
   type ViewRange,
-} from './cluster-view.js';
-import { type MassFailure, detectMassFailure, showMassFailure } from './liveness.js';
+} from './cluster-view.ts';
+import { type MassFailure, detectMassFailure, showMassFailure } from './liveness.ts';
 import {
   activeTarget,
   hasMoves,
@@ -31,8 +31,8 @@ import {
   PlacementIndex,
   poolsOf,
   eligibleTargets,
-} from './planner-input.js';
-import { type Cause, REASONS, withNames } from './reasons.js';
+} from './planner-input.ts';
+import { type Cause, REASONS, withNames } from './reasons.ts';
 
 const PAUSED = 'paused by an operator';
 const NO_INCARNATIONS: ReadonlySet<Incarnation> = new Set();

@@ -1,7 +1,7 @@
-import type { Clock } from '../base/clock.js';
-import type { Version } from '../model/version.js';
-import type { ClusterView, Move } from './cluster-view.js';
-import type { Cause } from './reasons.js';
+import type { Clock } from '../base/clock.ts';
+import type { Version } from '../model/version.ts';
+import type { ClusterView, Move } from './cluster-view.ts';
+import type { Cause } from './reasons.ts';
 
 /** A decision of the arbiter. It is valid only in this term and on this version (allocation rule 5). */
 export interface Decision {

@@ -1,9 +1,9 @@
-import { bareHostOf } from '../model/address.js';
-import type { Incarnation } from '../model/ids.js';
-import type { ProbeReport, RenewalOrders } from '../model/probes.js';
-import type { Candidate } from './cluster-view.js';
-import { detectMassFailure } from './liveness.js';
-import { eligibleTargets, type PlannerInput } from './planner-input.js';
+import { bareHostOf } from '../model/address.ts';
+import type { Incarnation } from '../model/ids.ts';
+import type { ProbeReport, RenewalOrders } from '../model/probes.ts';
+import type { Candidate } from './cluster-view.ts';
+import { detectMassFailure } from './liveness.ts';
+import { eligibleTargets, type PlannerInput } from './planner-input.ts';
 
 const PROBERS_MAX = 2;
 /** How long all probes of an AllocSvr must fail, and how long an owner must also receive no calls. */

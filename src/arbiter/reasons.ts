@@ -1,4 +1,4 @@
-import type { AllocId } from '../model/ids.js';
+import type { AllocId } from '../model/ids.ts';
 
 /** Why sections move. Programs read the cause; the reason is a sentence for people. */
 export type Cause = keyof typeof REASONS;

@@ -1,5 +1,5 @@
-import type { Incarnation } from '../model/ids.js';
-import { eligibleTargets, type PlannerInput } from './planner-input.js';
+import type { Incarnation } from '../model/ids.ts';
+import { eligibleTargets, type PlannerInput } from './planner-input.ts';
 
 /** Fewer grants can go unconfirmed because the AllocSvr was paused. */
 const UNCONFIRMED_GRANTS_MIN = 4;

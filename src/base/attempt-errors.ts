@@ -1,4 +1,4 @@
-import type { SeqError } from './errors.js';
+import type { SeqError } from './errors.ts';
 
 /**
  * Describes why the attempts of a call failed. The last error often says only that the call's own time ran out, so the

@@ -1,4 +1,4 @@
-import { quoteName } from './quote.js';
+import { quoteName } from './quote.ts';
 
 /** Who made a call, for operators. Only what shows it turns it into text, with describeCaller(). */
 export interface CallSource {

@@ -1,5 +1,5 @@
 import { setMaxListeners } from 'node:events';
-import { hasCode } from './errors.js';
+import { hasCode } from './errors.ts';
 
 /** The subset of AbortSignal that this program uses. Both AbortSignal and Canceller implement it. */
 export interface CancelSignal {

@@ -3,8 +3,8 @@ import { uptime } from 'node:os';
 import { performance } from 'node:perf_hooks';
 import { clearImmediate, clearTimeout, setImmediate, setTimeout } from 'node:timers';
 import { scheduler } from 'node:timers/promises';
-import type { CancelSignal } from './cancellation.js';
-import { withoutContext } from './tracing.js';
+import type { CancelSignal } from './cancellation.ts';
+import { withoutContext } from './tracing.ts';
 
 /**
  * One reading of a machine's three clocks, in ms. A lease needs all three: the monotonic clock stops during a suspend,

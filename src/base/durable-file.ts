@@ -14,8 +14,8 @@ import {
 import { type FileHandle, lstat, open, readdir, realpath, rename, rm } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
-import { sleep, systemClock } from './clock.js';
-import { hasCode } from './errors.js';
+import { sleep, systemClock } from './clock.ts';
+import { hasCode } from './errors.ts';
 
 /** Windows refuses to rename a file that a virus scanner or a reader has open. After the last pause, it is an error. */
 const BUSY_PAUSES_MS = [10, 30, 100, 300, 1_000];

@@ -1,4 +1,4 @@
-import { SeqError, show } from './errors.js';
+import { SeqError, show } from './errors.ts';
 
 const UNITS_MS: Readonly<Record<string, number>> = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000 };
 

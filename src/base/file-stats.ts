@@ -1,5 +1,5 @@
 import { type Stats, statSync } from 'node:fs';
-import { messageOf, SeqError } from './errors.js';
+import { messageOf, SeqError } from './errors.ts';
 
 /**
  * Returns `undefined` only if the path does not exist, and throws INVALID_ARGUMENT if it cannot be read. `existsSync`

@@ -1,5 +1,5 @@
 import { TextDecoder, TextEncoder } from 'node:util';
-import { nodeSetImmediate } from './clock.js';
+import { nodeSetImmediate } from './clock.ts';
 
 /** Jest's jsdom environment removes these globals of Node, which protobuf and grpc-js need. Others are left alone. */
 export function restoreMissingGlobals(): void {

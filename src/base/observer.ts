@@ -1,4 +1,4 @@
-import type { Clock } from './clock.js';
+import type { Clock } from './clock.ts';
 
 /** Receives events. It is called in the middle of a state change, so it must not throw or block. */
 export type Observer<Event> = (event: Event) => void;

@@ -1,4 +1,4 @@
-import type { Clock } from './clock.js';
+import type { Clock } from './clock.ts';
 
 /**
  * How much work one turn of the event loop may do: a number of tasks, or a time. The first task of a turn always runs.

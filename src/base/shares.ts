@@ -1,4 +1,4 @@
-import type { Room } from './room-claim.js';
+import type { Room } from './room-claim.ts';
 
 /** Who holds a part of something that callers share. */
 export interface Holder {

@@ -1,4 +1,4 @@
-import type { Clock } from './clock.js';
+import type { Clock } from './clock.ts';
 
 /** How long a chore runs before calls get their turn. */
 export const SLICE_MS = 0.4;

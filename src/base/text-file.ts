@@ -1,7 +1,7 @@
 import { closeSync, openSync, readSync } from 'node:fs';
 import { TextDecoder } from 'node:util';
 import { getBOMEncoding } from '@exodus/bytes/encoding-lite.js';
-import { hasCode, invalid, messageOf, SeqError } from './errors.js';
+import { hasCode, invalid, messageOf, SeqError } from './errors.ts';
 
 /** The length of the longest byte-order mark, that of UTF-32. */
 const MARK_BYTES_MAX = 4;

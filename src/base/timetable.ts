@@ -1,5 +1,5 @@
-import { Bag, type BagItem } from './bag.js';
-import type { Clock, Instant } from './clock.js';
+import { Bag, type BagItem } from './bag.ts';
+import type { Clock, Instant } from './clock.ts';
 
 /** Up to this many timers are exact. Further times are rounded up to COARSE_MS, and so share timers. */
 export const EXACT_TIMERS_MAX = 16;

@@ -12,7 +12,7 @@ import {
   TraceFlags,
   type Tracer,
 } from '@opentelemetry/api';
-import { messageOf, SeqError } from './errors.js';
+import { messageOf, SeqError } from './errors.ts';
 
 /** Version, trace id, span id and flags (W3C Trace Context). Later versions may append fields. */
 const TRACEPARENT = /^(?!ff)[0-9a-f]{2}-(?!0{32})([0-9a-f]{32})-(?!0{16})([0-9a-f]{16})-([0-9a-f]{2})(?:$|-)/;

@@ -2,9 +2,9 @@
 // refuse, because all stores must start from the same state.
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { invalid } from '../base/errors.js';
-import { exitCodeOf, headline, RefusedError } from '../daemon/exit.js';
-import { inspectReplaced, readCopy } from './snapshot/replaced-data.js';
+import { invalid } from '../base/errors.ts';
+import { exitCodeOf, headline, RefusedError } from '../daemon/exit.ts';
+import { inspectReplaced, readCopy } from './snapshot/replaced-data.ts';
 
 try {
   const [restore = '', dataDir = ''] = process.argv.slice(2);

@@ -1,6 +1,6 @@
-import { assert } from '../base/assert.js';
-import { messageOf } from '../base/errors.js';
-import { type Located, nameOf, type Noun, subcommandsOf } from './command.js';
+import { assert } from '../base/assert.ts';
+import { messageOf } from '../base/errors.ts';
+import { type Located, nameOf, type Noun, subcommandsOf } from './command.ts';
 
 /** What the main help page needs to know about a top-level command, without loading its module. */
 interface NounEntry {
@@ -14,144 +14,144 @@ interface NounEntry {
 export const NOUNS: Readonly<Record<string, NounEntry>> = {
   dev: {
     summary: 'Start a local development cluster, one process per node',
-    load: async () => (await import('./dev/command.js')).devCommand,
+    load: async () => (await import('./dev/command.ts')).devCommand,
     isEveryday: true,
   },
   serve: {
     summary: 'Run a durable single node, without a config file',
-    load: async () => (await import('./serve/command.js')).serveCommand,
+    load: async () => (await import('./serve/command.ts')).serveCommand,
     isEveryday: true,
   },
   start: {
     summary: 'Run a StoreSvr, an AllocSvr, both, or a gateway',
-    load: async () => (await import('./start/command.js')).startCommand,
+    load: async () => (await import('./start/command.ts')).startCommand,
   },
   'start-over': {
     summary: 'Let an AllocSvr join a cluster that was bootstrapped again on empty directories',
-    load: async () => (await import('./start-over/command.js')).startOverCommand,
+    load: async () => (await import('./start-over/command.ts')).startOverCommand,
   },
   init: {
     summary: 'Generate the config files for a new cluster',
-    load: async () => (await import('./init/command.js')).initCommand,
+    load: async () => (await import('./init/command.ts')).initCommand,
     isEveryday: true,
   },
   seq: {
     summary: 'Allocate and read sequence numbers',
-    load: async () => (await import('./seq/command.js')).seqCommand,
+    load: async () => (await import('./seq/command.ts')).seqCommand,
     isEveryday: true,
   },
   cluster: {
     summary: 'Show cluster status, check whether a node may stop, and manage the cluster level',
-    load: async () => (await import('./cluster/command.js')).clusterCommand,
+    load: async () => (await import('./cluster/command.ts')).clusterCommand,
     isEveryday: true,
   },
   top: {
     summary: 'Show a live overview of the cluster',
-    load: async () => (await import('./top/command.js')).topCommand,
+    load: async () => (await import('./top/command.ts')).topCommand,
   },
   endpoint: {
     summary: 'Check individual nodes',
-    load: async () => (await import('./endpoint/command.js')).endpointCommand,
+    load: async () => (await import('./endpoint/command.ts')).endpointCommand,
   },
   route: {
     summary: 'Inspect the routing table',
-    load: async () => (await import('./route/command.js')).routeCommand,
+    load: async () => (await import('./route/command.ts')).routeCommand,
   },
   host: {
     summary: 'Add or replace a machine that runs a store and an AllocSvr',
-    load: async () => (await import('./host/command.js')).hostCommand,
+    load: async () => (await import('./host/command.ts')).hostCommand,
     isEveryday: true,
   },
   member: {
     summary: 'Manage StoreSvr membership',
-    load: async () => (await import('./member/command.js')).memberCommand,
+    load: async () => (await import('./member/command.ts')).memberCommand,
   },
   leader: {
     summary: 'Show or transfer StoreSvr leadership',
-    load: async () => (await import('./leader/command.js')).leaderCommand,
+    load: async () => (await import('./leader/command.ts')).leaderCommand,
   },
   section: {
     summary: 'Manage sections (ranges of uids served by one AllocSvr)',
-    load: async () => (await import('./section/command.js')).sectionCommand,
+    load: async () => (await import('./section/command.ts')).sectionCommand,
   },
   alloc: {
     summary: 'List, drain and remove AllocSvrs',
-    load: async () => (await import('./alloc/command.js')).allocCommand,
+    load: async () => (await import('./alloc/command.ts')).allocCommand,
   },
   arbiter: {
     summary: 'Inspect or pause the arbiter, which assigns sections to AllocSvrs',
-    load: async () => (await import('./arbiter/command.js')).arbiterCommand,
+    load: async () => (await import('./arbiter/command.ts')).arbiterCommand,
   },
   policy: {
     summary: 'Show or change the section placement policy',
-    load: async () => (await import('./policy/command.js')).policyCommand,
+    load: async () => (await import('./policy/command.ts')).policyCommand,
   },
   lease: {
     summary: 'Show or change the AllocSvr lease settings',
-    load: async () => (await import('./lease/command.js')).leaseCommand,
+    load: async () => (await import('./lease/command.ts')).leaseCommand,
   },
   keys: {
     summary: 'Show or create the counters for text keys',
-    load: async () => (await import('./keys/command.js')).keysCommand,
+    load: async () => (await import('./keys/command.ts')).keysCommand,
   },
   set: {
     summary: 'Manage sets (clusters that each serve a range of uids)',
-    load: async () => (await import('./set/command.js')).setCommand,
+    load: async () => (await import('./set/command.ts')).setCommand,
   },
   snapshot: {
     summary: 'Back up and restore a cluster',
-    load: async () => (await import('./snapshot/command.js')).snapshotCommand,
+    load: async () => (await import('./snapshot/command.ts')).snapshotCommand,
     isEveryday: true,
   },
   import: {
     summary: 'Advance counters past the numbers issued by another system, and verify the result',
-    load: async () => (await import('./import/command.js')).importCommand,
+    load: async () => (await import('./import/command.ts')).importCommand,
   },
   store: {
     summary: 'Check or recover StoreSvr data',
-    load: async () => (await import('./store/command.js')).storeCommand,
+    load: async () => (await import('./store/command.ts')).storeCommand,
   },
   alarm: {
     summary: 'List and disarm alarms',
-    load: async () => (await import('./alarm/command.js')).alarmCommand,
+    load: async () => (await import('./alarm/command.ts')).alarmCommand,
   },
   cert: {
     summary: 'Create and inspect TLS certificates',
-    load: async () => (await import('./cert/command.js')).certCommand,
+    load: async () => (await import('./cert/command.ts')).certCommand,
     isEveryday: true,
   },
   config: {
     summary: 'Validate node config files and manage contexts',
-    load: async () => (await import('./config/command.js')).configCommand,
+    load: async () => (await import('./config/command.ts')).configCommand,
     isEveryday: true,
   },
   completion: {
     summary: 'Print a shell completion script',
-    load: async () => (await import('./completion/command.js')).completionCommand,
+    load: async () => (await import('./completion/command.ts')).completionCommand,
   },
   bench: {
     summary: 'Measure throughput and latency (timed from when each call was due)',
-    load: async () => (await import('./bench/command.js')).benchCommand,
+    load: async () => (await import('./bench/command.ts')).benchCommand,
   },
   check: {
     summary: 'Check a running cluster or this machine',
-    load: async () => (await import('./bench/command.js')).checkCommand,
+    load: async () => (await import('./bench/command.ts')).checkCommand,
   },
   doctor: {
     summary: 'Diagnose problems with this machine or a config file',
-    load: async () => (await import('./doctor/command.js')).doctorCommand,
+    load: async () => (await import('./doctor/command.ts')).doctorCommand,
   },
   debug: {
     summary: 'Collect troubleshooting information from nodes',
-    load: async () => (await import('./debug/command.js')).debugCommand,
+    load: async () => (await import('./debug/command.ts')).debugCommand,
   },
   verify: {
     summary: 'Check a recorded history for duplicate or out-of-order numbers',
-    load: async () => (await import('./verify/command.js')).verifyCommand,
+    load: async () => (await import('./verify/command.ts')).verifyCommand,
   },
   version: {
     summary: 'Print the version of this program or of the cluster nodes',
-    load: async () => (await import('./version/command.js')).versionCommand,
+    load: async () => (await import('./version/command.ts')).versionCommand,
   },
 };
 

@@ -1,6 +1,6 @@
 import type { ArgumentsCamelCase, Argv, InferredOptionTypes, Options, PositionalOptions } from 'yargs';
-import { type ConnectionFlags, fromEnv } from './connect/connection.js';
-import type { Streams } from './print/terminal.js';
+import { type ConnectionFlags, fromEnv } from './connect/connection.ts';
+import type { Streams } from './print/terminal.ts';
 
 /** The definition of a command. Its help, its parsing and its completion all come from here. */
 export interface CliCommand<Args = ParsedArgs> {

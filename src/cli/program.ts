@@ -1,25 +1,25 @@
 import { existsSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import yargs, { type Argv, type Options } from 'yargs';
-import { systemClock } from '../base/clock.js';
-import { unknownCommand, unknownFlag } from '../base/did-you-mean.js';
-import { messageOf, SeqError } from '../base/errors.js';
-import { systemRandom } from '../base/random.js';
-import { EXIT, exitCodeOf, explain } from '../daemon/exit.js';
-import { packageFolder, programVersion } from '../daemon/version.js';
-import { indexOfNoun, LoadError, loadNoun, locate, NOUNS, seeAlso } from './command-tree.js';
-import { type CliCommand, declare, type Flags, type Located, type ParsedArgs, subcommandsOf } from './command.js';
+import { systemClock } from '../base/clock.ts';
+import { unknownCommand, unknownFlag } from '../base/did-you-mean.ts';
+import { messageOf, SeqError } from '../base/errors.ts';
+import { systemRandom } from '../base/random.ts';
+import { EXIT, exitCodeOf, explain } from '../daemon/exit.ts';
+import { packageFolder, programVersion } from '../daemon/version.ts';
+import { indexOfNoun, LoadError, loadNoun, locate, NOUNS, seeAlso } from './command-tree.ts';
+import { type CliCommand, declare, type Flags, type Located, type ParsedArgs, subcommandsOf } from './command.ts';
 import {
   type CallLog,
   CONNECTION_OPTIONS,
   parseConnection,
   parseCounterArgs,
   parseFormat,
-} from './connect/connection.js';
-import { Settings } from './connect/contexts.js';
-import { flagsIn, helpPage, LINE_WIDTH_MAX } from './print/help-page.js';
-import { FORMATS, type Output, printOutage, processOutput } from './print/output.js';
-import { processTerminal, type Terminal, type Streams } from './print/terminal.js';
+} from './connect/connection.ts';
+import { Settings } from './connect/contexts.ts';
+import { flagsIn, helpPage, LINE_WIDTH_MAX } from './print/help-page.ts';
+import { FORMATS, type Output, printOutage, processOutput } from './print/output.ts';
+import { processTerminal, type Terminal, type Streams } from './print/terminal.ts';
 
 /** The length of a request ID in hex digits, short enough to read aloud. */
 const REQUEST_DIGITS = 12;
@@ -129,7 +129,7 @@ export async function runProgram(
 
 /** Prints the completions for the last word, one per line. A failed lookup prints nothing. */
 async function complete(words: readonly string[], name: string, streams: Streams): Promise<number> {
-  const { completionsFor, liveNames } = await import('./completion/command.js');
+  const { completionsFor, liveNames } = await import('./completion/command.ts');
   const found = await completionsFor(words, {
     nouns: Object.keys(NOUNS),
     locate,
@@ -249,7 +249,7 @@ async function checkContext({ path, noun, command }: Located, flags: ParsedArgs)
   const connection = takesCounter
     ? parseCounterArgs(flags)
     : parseConnection({ ...flags, key: flags['tls-key'] ?? flags.key });
-  await (await import('./connect/context-check.js')).requireClusterOf(named, connection);
+  await (await import('./connect/context-check.ts')).requireClusterOf(named, connection);
 }
 
 function buildProgram(

@@ -1,14 +1,14 @@
 // The units run this program after a crash. Calls wait for it, so it has a bundle of its own, without the command line.
 import { readdirSync } from 'node:fs';
 import { basename } from 'node:path';
-import { systemClock as clock } from '../base/clock.js';
-import { systemRandom as random } from '../base/random.js';
-import { ExitReporter, type ReportEvent } from '../daemon/exit-reporter.js';
-import { NOTE_SUFFIX, ProcessNote, RUNTIME_DIR_ENV } from '../daemon/process-note.js';
-import { readTls } from '../daemon/tls-files.js';
-import { TlsIdentity } from '../rpc/auth/tls.js';
-import { clientTransport } from '../rpc/transport.js';
-import { StoreClient } from '../store/client/client.js';
+import { systemClock as clock } from '../base/clock.ts';
+import { systemRandom as random } from '../base/random.ts';
+import { ExitReporter, type ReportEvent } from '../daemon/exit-reporter.ts';
+import { NOTE_SUFFIX, ProcessNote, RUNTIME_DIR_ENV } from '../daemon/process-note.ts';
+import { readTls } from '../daemon/tls-files.ts';
+import { TlsIdentity } from '../rpc/auth/tls.ts';
+import { clientTransport } from '../rpc/transport.ts';
+import { StoreClient } from '../store/client/client.ts';
 
 /** Outlasts an election. It is short because the restart waits, and the quorum may need this machine's store. */
 const LIMIT_MS = 2_000;

@@ -1,5 +1,5 @@
-import { type Clock, inMicrotask } from '../base/clock.js';
-import { FairQueue } from '../base/scheduler.js';
+import { type Clock, inMicrotask } from '../base/clock.ts';
+import { FairQueue } from '../base/scheduler.ts';
 
 /** The calls or subscriptions that failed for one cause, least recently added first. */
 export interface Backlog<Waiter, Cause = unknown> {

@@ -1,10 +1,10 @@
-import { refusalOf, SeqError } from '../base/errors.js';
-import { RoomClaim } from '../base/room-claim.js';
-import { parseUid, toSeq } from '../model/ids.js';
-import { type Current, isFloorRefusal } from '../model/operation.js';
-import { asOneSentence, busyError, closedError } from './errors.js';
-import type { CallMethod, ClientStats } from './metrics.js';
-import { callMany, pushTo, type SendMany } from './next-many.js';
+import { refusalOf, SeqError } from '../base/errors.ts';
+import { RoomClaim } from '../base/room-claim.ts';
+import { parseUid, toSeq } from '../model/ids.ts';
+import { type Current, isFloorRefusal } from '../model/operation.ts';
+import { asOneSentence, busyError, closedError } from './errors.ts';
+import type { CallMethod, ClientStats } from './metrics.ts';
+import { callMany, pushTo, type SendMany } from './next-many.ts';
 import {
   type CallOptions,
   CALLS_IN_FLIGHT_MAX,
@@ -17,15 +17,15 @@ import {
   SET_CALLS_WAITING_MAX,
   type UidCallOptions,
   type WaitListener,
-} from './options.js';
-import { ReaderShare } from './reading/reader-share.js';
-import { FinalRefusal } from './retry-policy.js';
-import { type CallDependencies, callOwner, CallScope } from './retry.js';
-import type { SetConnection, SetConnections } from './routing/set.js';
-import type { Target } from './routing/table.js';
-import { CallTrace } from './tracing.js';
-import { type FrameOp, NEXT, repeatOf } from './transport/operations.js';
-import { ClientBatch, type Items, type RequestListener, SingleRequest } from './transport/request.js';
+} from './options.ts';
+import { ReaderShare } from './reading/reader-share.ts';
+import { FinalRefusal } from './retry-policy.ts';
+import { type CallDependencies, callOwner, CallScope } from './retry.ts';
+import type { SetConnection, SetConnections } from './routing/set.ts';
+import type { Target } from './routing/table.ts';
+import { CallTrace } from './tracing.ts';
+import { type FrameOp, NEXT, repeatOf } from './transport/operations.ts';
+import { ClientBatch, type Items, type RequestListener, SingleRequest } from './transport/request.ts';
 
 /** A call that runs in a CallScope. */
 interface ClientCall {

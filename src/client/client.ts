@@ -1,16 +1,16 @@
-import { SeqError } from '../base/errors.js';
-import { parseCount, parseUid } from '../model/ids.js';
-import { parseKey } from '../model/keys.js';
-import { RANGE_COUNT_MAX } from '../model/operation.js';
-import { isSame, NO_VERSION, type Version } from '../model/version.js';
-import type { Calls } from './calls.js';
-import { ClientCore, type VisibilityCheck } from './core.js';
-import { advance, type Counter, CounterHandle, type Stability, stabilityOf, targetOf, targetsOf } from './counter.js';
-import { closedError } from './errors.js';
-import { type SeqClientEventName, type SeqClientEvents } from './events.js';
-import { type Feed, TableFeed } from './feed/feed.js';
-import type { FeedId, FeedOptions } from './feed/options.js';
-import { type SeqClientMetrics } from './metrics.js';
+import { SeqError } from '../base/errors.ts';
+import { parseCount, parseUid } from '../model/ids.ts';
+import { parseKey } from '../model/keys.ts';
+import { RANGE_COUNT_MAX } from '../model/operation.ts';
+import { isSame, NO_VERSION, type Version } from '../model/version.ts';
+import type { Calls } from './calls.ts';
+import { ClientCore, type VisibilityCheck } from './core.ts';
+import { advance, type Counter, CounterHandle, type Stability, stabilityOf, targetOf, targetsOf } from './counter.ts';
+import { closedError } from './errors.ts';
+import { type SeqClientEventName, type SeqClientEvents } from './events.ts';
+import { type Feed, TableFeed } from './feed/feed.ts';
+import type { FeedId, FeedOptions } from './feed/options.ts';
+import { type SeqClientMetrics } from './metrics.ts';
 import {
   type AdvanceOptions,
   type CallOptions,
@@ -30,31 +30,31 @@ import {
   splitWriteOptions,
   type UidCallOptions,
   type WriteManyOptions,
-} from './options.js';
-import { type EarlyRange, type StableRange, type WatchOf, type WatchOptionsOf } from './reading/reader.js';
-import { ensureTable, retry } from './retry.js';
-import type { Scope } from './writing/scope.js';
-import { type Begin, runScope, Transaction, type Work } from './writing/transaction.js';
-import { CURRENT, type CurrentSeq, NEXT, rangeOp, type SeqRange } from './transport/operations.js';
-import { type Reservations, type StoreRecords } from './writing/writer.js';
+} from './options.ts';
+import { type EarlyRange, type StableRange, type WatchOf, type WatchOptionsOf } from './reading/reader.ts';
+import { ensureTable, retry } from './retry.ts';
+import type { Scope } from './writing/scope.ts';
+import { type Begin, runScope, Transaction, type Work } from './writing/transaction.ts';
+import { CURRENT, type CurrentSeq, NEXT, rangeOp, type SeqRange } from './transport/operations.ts';
+import { type Reservations, type StoreRecords } from './writing/writer.ts';
 
-export type { Clock } from '../base/clock.js';
-export { type ErrorCode, SeqError, type SeqErrorOptions } from '../base/errors.js';
-export type { ConnectionFault, FeedArgument, Misdirection } from '../base/errors.js';
-export type { Random } from '../base/random.js';
-export type { Version } from '../model/version.js';
-export type { VisibilityCheck } from './core.js';
-export type { Counter, Stability } from './counter.js';
-export { Expired, RolledBack } from './errors.js';
-export type { IdFailure, IdPage, SyncManyResult } from './feed/batch-poll.js';
-export type { Feed, SyncOptions } from './feed/feed.js';
-export type { Awaitable, FeedCursors, FeedId, FeedOptions, IdCursor, RowsRequest } from './feed/options.js';
-export type { Page } from './feed/paging.js';
-export { positionOf } from './feed/position.js';
-export { LateCommit } from './writing/late-commit.js';
-export type { Scope } from './writing/scope.js';
-export type { Begin, Work } from './writing/transaction.js';
-export type { Reservation, Reservations, StoreRecord, StoreRecords } from './writing/writer.js';
+export type { Clock } from '../base/clock.ts';
+export { type ErrorCode, SeqError, type SeqErrorOptions } from '../base/errors.ts';
+export type { ConnectionFault, FeedArgument, Misdirection } from '../base/errors.ts';
+export type { Random } from '../base/random.ts';
+export type { Version } from '../model/version.ts';
+export type { VisibilityCheck } from './core.ts';
+export type { Counter, Stability } from './counter.ts';
+export { Expired, RolledBack } from './errors.ts';
+export type { IdFailure, IdPage, SyncManyResult } from './feed/batch-poll.ts';
+export type { Feed, SyncOptions } from './feed/feed.ts';
+export type { Awaitable, FeedCursors, FeedId, FeedOptions, IdCursor, RowsRequest } from './feed/options.ts';
+export type { Page } from './feed/paging.ts';
+export { positionOf } from './feed/position.ts';
+export { LateCommit } from './writing/late-commit.ts';
+export type { Scope } from './writing/scope.ts';
+export type { Begin, Work } from './writing/transaction.ts';
+export type { Reservation, Reservations, StoreRecord, StoreRecords } from './writing/writer.ts';
 export type {
   EarlyRange,
   ErrorHandler,
@@ -63,11 +63,11 @@ export type {
   Subscription,
   WatchOf,
   WatchOptionsOf,
-} from './reading/reader.js';
-export type { CurrentSeq, SeqRange, SettleOutcome } from './transport/operations.js';
-export type { Given, MonotonicityViolation } from './order-checker.js';
-export type { SeqClientEventName, SeqClientEvents } from './events.js';
-export type { CallMethod, SeqClientMetrics } from './metrics.js';
+} from './reading/reader.ts';
+export type { CurrentSeq, SeqRange, SettleOutcome } from './transport/operations.ts';
+export type { Given, MonotonicityViolation } from './order-checker.ts';
+export type { SeqClientEventName, SeqClientEvents } from './events.ts';
+export type { CallMethod, SeqClientMetrics } from './metrics.ts';
 export type {
   AdvanceOptions,
   CallOptions,
@@ -83,7 +83,7 @@ export type {
   UidCallOptions,
   WriteManyOptions,
   WriteOptions,
-} from './options.js';
+} from './options.ts';
 
 /** The options of SeqClient.connect() and SeqClient.lazy(). */
 export interface SeqClientOptions extends ClientCoreOptions {

@@ -1,7 +1,7 @@
-import { optional, SeqError, show } from '../base/errors.js';
-import { parseCount, parseSeq } from '../model/ids.js';
-import { BATCH_ITEMS_MAX, RANGE_COUNT_MAX, type Results } from '../model/operation.js';
-import type { Calls } from './calls.js';
+import { optional, SeqError, show } from '../base/errors.ts';
+import { parseCount, parseSeq } from '../model/ids.ts';
+import { BATCH_ITEMS_MAX, RANGE_COUNT_MAX, type Results } from '../model/operation.ts';
+import type { Calls } from './calls.ts';
 import {
   type AdvanceOptions,
   type FollowOptions,
@@ -16,9 +16,9 @@ import {
   type StableOptions,
   type UidCallOptions,
   type WriteOptions,
-} from './options.js';
-import type { EarlyRange, Reader, StableRange } from './reading/reader.js';
-import type { Target } from './routing/table.js';
+} from './options.ts';
+import type { EarlyRange, Reader, StableRange } from './reading/reader.ts';
+import type { Target } from './routing/table.ts';
 import {
   CURRENT,
   type CurrentSeq,
@@ -27,8 +27,8 @@ import {
   type SeqRange,
   settleOp,
   type SettleOutcome,
-} from './transport/operations.js';
-import type { Reservation, StoreRecord, Writer } from './writing/writer.js';
+} from './transport/operations.ts';
+import type { Reservation, StoreRecord, Writer } from './writing/writer.ts';
 
 /** What the owner of a counter knows about the records that may still appear. */
 export interface Stability {

@@ -1,5 +1,5 @@
-import type { Clock } from '../base/clock.js';
-import { quote } from '../base/quote.js';
+import type { Clock } from '../base/clock.ts';
+import { quote } from '../base/quote.ts';
 
 /** A client warns of each cause at most this often for one counter. */
 const WARN_EVERY_MS = 60_000;

@@ -1,8 +1,8 @@
 import { inspect } from 'node:util';
-import type { CancelSignal } from '../base/cancellation.js';
-import type { Clock } from '../base/clock.js';
-import { type FeedArgument, optional, SeqError } from '../base/errors.js';
-import { isDialable } from '../model/address.js';
+import type { CancelSignal } from '../base/cancellation.ts';
+import type { Clock } from '../base/clock.ts';
+import { type FeedArgument, optional, SeqError } from '../base/errors.ts';
+import { isDialable } from '../model/address.ts';
 
 /** The retry delay suggested to a caller when too many calls are in flight. */
 const BUSY_RETRY_AFTER_MS = 100;

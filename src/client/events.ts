@@ -1,7 +1,7 @@
-import type { SeqError } from '../base/errors.js';
-import type { Version } from '../model/version.js';
-import type { Counter } from './counter.js';
-import type { MonotonicityViolation } from './order-checker.js';
+import type { SeqError } from '../base/errors.ts';
+import type { Version } from '../model/version.ts';
+import type { Counter } from './counter.ts';
+import type { MonotonicityViolation } from './order-checker.ts';
 
 /** The events that a client emits. */
 export interface SeqClientEvents {

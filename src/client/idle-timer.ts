@@ -1,4 +1,4 @@
-import { backgroundClock } from '../base/clock.js';
+import { backgroundClock } from '../base/clock.ts';
 
 /** A client disconnects after one to two of these periods without a call or a reader. */
 const IDLE_CHECK_EVERY_MS = 60_000;

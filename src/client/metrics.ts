@@ -1,6 +1,6 @@
-import { assert } from '../base/assert.js';
-import type { ErrorCode, SeqError } from '../base/errors.js';
-import { DURATION_BUCKETS } from '../base/histogram.js';
+import { assert } from '../base/assert.ts';
+import type { ErrorCode, SeqError } from '../base/errors.ts';
+import { DURATION_BUCKETS } from '../base/histogram.ts';
 
 /** Calls for keys count like those for uids. A reserve counts as `next`; a settle and a stable count as `current`. */
 export type CallMethod = 'next' | 'nextRange' | 'nextMany' | 'current' | 'advance';

@@ -1,8 +1,8 @@
-import { SeqError } from '../base/errors.js';
-import type { Seq } from '../model/ids.js';
-import { BatchCall, type Chunk } from './retry-policy.js';
-import { type CallDependencies, type CallScope, ensureTable, retry } from './retry.js';
-import type { Target } from './routing/table.js';
+import { SeqError } from '../base/errors.ts';
+import type { Seq } from '../model/ids.ts';
+import { BatchCall, type Chunk } from './retry-policy.ts';
+import { type CallDependencies, type CallScope, ensureTable, retry } from './retry.ts';
+import type { Target } from './routing/table.ts';
 
 /** Sends one chunk. */
 export type SendMany = (address: string, targets: Target[]) => Promise<(Seq | SeqError)[]>;

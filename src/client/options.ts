@@ -1,18 +1,18 @@
-import type { CancelSignal } from '../base/cancellation.js';
-import { type Clock, systemClock } from '../base/clock.js';
-import { invalid, messageOf, show } from '../base/errors.js';
-import { type Random, systemRandom } from '../base/random.js';
-import type { Span } from '../base/tracing.js';
-import { ENDPOINTS_MAX, splitAddress } from '../model/address.js';
-import { parseFloor, parseSeq, parseUid, SEQ_MAX, type Uid } from '../model/ids.js';
-import { parseKey } from '../model/keys.js';
-import { BATCH_ITEMS_MAX, RESERVATION_ID_BYTES_MAX } from '../model/operation.js';
-import { TlsIdentity } from '../rpc/auth/tls.js';
-import { type Dialer, grpcDialer } from '../rpc/client/channel-pool.js';
-import type { WatchCountersRequest } from '../rpc/gen/seqsvr/v1/seq.js';
-import type { CallerEnd } from '../rpc/local-stream.js';
-import type { Transport } from '../rpc/transport.js';
-import type { Scope } from './writing/scope.js';
+import type { CancelSignal } from '../base/cancellation.ts';
+import { type Clock, systemClock } from '../base/clock.ts';
+import { invalid, messageOf, show } from '../base/errors.ts';
+import { type Random, systemRandom } from '../base/random.ts';
+import type { Span } from '../base/tracing.ts';
+import { ENDPOINTS_MAX, splitAddress } from '../model/address.ts';
+import { parseFloor, parseSeq, parseUid, SEQ_MAX, type Uid } from '../model/ids.ts';
+import { parseKey } from '../model/keys.ts';
+import { BATCH_ITEMS_MAX, RESERVATION_ID_BYTES_MAX } from '../model/operation.ts';
+import { TlsIdentity } from '../rpc/auth/tls.ts';
+import { type Dialer, grpcDialer } from '../rpc/client/channel-pool.ts';
+import type { WatchCountersRequest } from '../rpc/gen/seqsvr/v1/seq.ts';
+import type { CallerEnd } from '../rpc/local-stream.ts';
+import type { Transport } from '../rpc/transport.ts';
+import type { Scope } from './writing/scope.ts';
 
 /** How often and how soon a call is retried within its timeout. Times are in ms. */
 export interface RetryOptions {

@@ -1,5 +1,5 @@
-import { toBigInt, isAbove } from '../base/uint64.js';
-import type { AnswerFields, PlainAnswers } from './transport/frame.js';
+import { toBigInt, isAbove } from '../base/uint64.ts';
+import type { AnswerFields, PlainAnswers } from './transport/frame.ts';
 
 /** A sampled uid is evicted after this many consecutive answers for other uids in its bucket. */
 export const EVICT_AFTER_MISSES = 10_000;

@@ -1,10 +1,10 @@
-import { assert } from '../base/assert.js';
-import { AttemptErrors } from '../base/attempt-errors.js';
-import { optional, SeqError } from '../base/errors.js';
-import { backoffMs, type Random } from '../base/random.js';
-import type { Seq } from '../model/ids.js';
-import type { RetryOptions } from './options.js';
-import { showTarget, type Target } from './routing/table.js';
+import { assert } from '../base/assert.ts';
+import { AttemptErrors } from '../base/attempt-errors.ts';
+import { optional, SeqError } from '../base/errors.ts';
+import { backoffMs, type Random } from '../base/random.ts';
+import type { Seq } from '../model/ids.ts';
+import type { RetryOptions } from './options.ts';
+import { showTarget, type Target } from './routing/table.ts';
 
 /** The maximum number of consecutive redirects, so that two nodes that redirect to each other cannot cause a loop. */
 export const REDIRECTS_MAX = 3;

@@ -1,17 +1,17 @@
-import { unreachable } from '../base/assert.js';
-import { Canceller, type CancelSignal, onAbort } from '../base/cancellation.js';
-import { type Clock, sleep } from '../base/clock.js';
-import { SeqError } from '../base/errors.js';
-import type { Random } from '../base/random.js';
-import { isSame } from '../model/version.js';
-import { afterReading } from '../rpc/client/keepalive.js';
-import { abortedError } from './errors.js';
-import type { ClientStats } from './metrics.js';
-import type { RetryOptions } from './options.js';
-import { CallFailures, RetryPolicy } from './retry-policy.js';
-import type { RouteRefresh } from './routing/route-refresh.js';
-import { type RoutingCache, showTarget, type Target } from './routing/table.js';
-import { ROUTE_POLL_MS, type FailedCall, type WaitingCalls } from './waiting-calls.js';
+import { unreachable } from '../base/assert.ts';
+import { Canceller, type CancelSignal, onAbort } from '../base/cancellation.ts';
+import { type Clock, sleep } from '../base/clock.ts';
+import { SeqError } from '../base/errors.ts';
+import type { Random } from '../base/random.ts';
+import { isSame } from '../model/version.ts';
+import { afterReading } from '../rpc/client/keepalive.ts';
+import { abortedError } from './errors.ts';
+import type { ClientStats } from './metrics.ts';
+import type { RetryOptions } from './options.ts';
+import { CallFailures, RetryPolicy } from './retry-policy.ts';
+import type { RouteRefresh } from './routing/route-refresh.ts';
+import { type RoutingCache, showTarget, type Target } from './routing/table.ts';
+import { ROUTE_POLL_MS, type FailedCall, type WaitingCalls } from './waiting-calls.ts';
 
 /** The timeout of a single attempt, so that a hung server leaves time to try another. */
 export const ATTEMPT_MAX_MS = 1_000;

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
-import { Tracing } from '../base/tracing.js';
-import type { CallMethod } from './metrics.js';
-import type { Target } from './routing/table.js';
+import { Tracing } from '../base/tracing.ts';
+import type { CallMethod } from './metrics.ts';
+import type { Target } from './routing/table.ts';
 
 /** Creates spans for calls made inside a sampled span of the application. Other calls pay only for that check. */
 export class CallTrace {

@@ -1,7 +1,7 @@
-import type { CancelSignal } from '../base/cancellation.js';
-import { type Clock, every } from '../base/clock.js';
-import type { SeqError } from '../base/errors.js';
-import { type Backlog, type Backlogged, Backlogs } from './backlogs.js';
+import type { CancelSignal } from '../base/cancellation.ts';
+import { type Clock, every } from '../base/clock.ts';
+import type { SeqError } from '../base/errors.ts';
+import { type Backlog, type Backlogged, Backlogs } from './backlogs.ts';
 
 /** How often waiting calls poll for a newer routing table. This bounds the time to notice a takeover. */
 export const ROUTE_POLL_MS = 100;

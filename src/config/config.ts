@@ -1,12 +1,12 @@
-import type { AdvanceLimits, QuotaLimits } from '../alloc/api/limits.js';
-import { optional, SeqError } from '../base/errors.js';
-import { resolveNodePath } from '../base/paths.js';
-import { readTextFile } from '../base/text-file.js';
-import { type LeaseTerms, STANDBY_RENEW_EVERY_MS } from '../model/lease.js';
-import { ConfigDocument, type ConfigProblem, formatProblem } from './document.js';
-import { type ListenAddresses, listenAddressesOf } from './ports.js';
-import { findRole, readSettings } from './read-settings.js';
-import { ALLOC_RULES, electionMaxOf, GATEWAY_RULES, leaseMsOf, advertisedAddresses, STORE_RULES } from './rules.js';
+import type { AdvanceLimits, QuotaLimits } from '../alloc/api/limits.ts';
+import { optional, SeqError } from '../base/errors.ts';
+import { resolveNodePath } from '../base/paths.ts';
+import { readTextFile } from '../base/text-file.ts';
+import { type LeaseTerms, STANDBY_RENEW_EVERY_MS } from '../model/lease.ts';
+import { ConfigDocument, type ConfigProblem, formatProblem } from './document.ts';
+import { type ListenAddresses, listenAddressesOf } from './ports.ts';
+import { findRole, readSettings } from './read-settings.ts';
+import { ALLOC_RULES, electionMaxOf, GATEWAY_RULES, leaseMsOf, advertisedAddresses, STORE_RULES } from './rules.ts';
 import {
   allocSchema,
   type AllocSettings,
@@ -16,9 +16,9 @@ import {
   storeSchema,
   type StoreSettings,
   toLimits,
-} from './schema.js';
-import { type TlsConfig, toTls } from './tls.js';
-import { addressWarnings, type ConfigWarning, unusableAddresses, valueWarnings } from './warnings.js';
+} from './schema.ts';
+import { type TlsConfig, toTls } from './tls.ts';
+import { addressWarnings, type ConfigWarning, unusableAddresses, valueWarnings } from './warnings.ts';
 
 export type NodeConfig = StoreConfig | AllocConfig | GatewayConfig;
 

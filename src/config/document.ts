@@ -14,7 +14,7 @@ import {
   Scalar,
   visit,
 } from 'yaml';
-import { messageOf } from '../base/errors.js';
+import { messageOf } from '../base/errors.ts';
 
 /** A mistake in a config file and its location. */
 export interface ConfigProblem {

@@ -1,8 +1,8 @@
 import * as z from 'zod';
-import { formatDuration, parseDurationMs } from '../base/duration.js';
-import { invalid, messageOf, SeqError, show } from '../base/errors.js';
-import { isWildcard, splitAddress } from '../model/address.js';
-import { parseName } from '../model/ids.js';
+import { formatDuration, parseDurationMs } from '../base/duration.ts';
+import { invalid, messageOf, SeqError, show } from '../base/errors.ts';
+import { isWildcard, splitAddress } from '../model/address.ts';
+import { parseName } from '../model/ids.ts';
 
 /** The values that a key accepts, as shown in docs/reference/config.md. The key's `describe()` adds its purpose. */
 export interface Kind {

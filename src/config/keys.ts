@@ -1,5 +1,5 @@
 import * as z from 'zod';
-import type { Kind } from './fields.js';
+import type { Kind } from './fields.ts';
 
 /** The description of one config key, extracted from its schema. */
 export interface ConfigKey {

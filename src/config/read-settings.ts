@@ -1,10 +1,10 @@
 import * as z from 'zod';
-import { closest } from '../base/did-you-mean.js';
-import { SeqError, show } from '../base/errors.js';
-import type { ConfigDocument, ConfigProblem, KeyPath } from './document.js';
-import { type ConfigKey, keysOf } from './keys.js';
-import { NODE_ROLES, type NodeRole } from './ports.js';
-import type { ConfigRule } from './rules.js';
+import { closest } from '../base/did-you-mean.ts';
+import { SeqError, show } from '../base/errors.ts';
+import type { ConfigDocument, ConfigProblem, KeyPath } from './document.ts';
+import { type ConfigKey, keysOf } from './keys.ts';
+import { NODE_ROLES, type NodeRole } from './ports.ts';
+import type { ConfigRule } from './rules.ts';
 
 /**
  * Reads the file's role. If `role` is missing or invalid, guesses it from the other keys so that their problems can be

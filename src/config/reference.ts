@@ -1,9 +1,9 @@
-import { formatDuration } from '../base/duration.js';
-import type { NodeConfig } from './config.js';
-import type { ConfigDocument, KeyPath } from './document.js';
-import { type ConfigKey, keysOf } from './keys.js';
-import { NODE_ROLES, type NodeRole } from './ports.js';
-import { CONFIG_SCHEMAS } from './schema.js';
+import { formatDuration } from '../base/duration.ts';
+import type { NodeConfig } from './config.ts';
+import type { ConfigDocument, KeyPath } from './document.ts';
+import { type ConfigKey, keysOf } from './keys.ts';
+import { NODE_ROLES, type NodeRole } from './ports.ts';
+import { CONFIG_SCHEMAS } from './schema.ts';
 
 /** The effective value of one setting. */
 export interface Setting {

@@ -1,9 +1,9 @@
-import { assert } from '../base/assert.js';
-import { invalid, SeqError } from '../base/errors.js';
-import { isWildcard } from '../model/address.js';
-import { checkGeometry } from '../model/geometry.js';
-import { checkElection, checkLeaseTerms, DEFAULT_LEASE_TERMS, defaultLeaseMsOf } from '../model/lease.js';
-import { portKeysOf } from './ports.js';
+import { assert } from '../base/assert.ts';
+import { invalid, SeqError } from '../base/errors.ts';
+import { isWildcard } from '../model/address.ts';
+import { checkGeometry } from '../model/geometry.ts';
+import { checkElection, checkLeaseTerms, DEFAULT_LEASE_TERMS, defaultLeaseMsOf } from '../model/lease.ts';
+import { portKeysOf } from './ports.ts';
 import {
   type AllocSettings,
   type GatewaySettings,
@@ -11,9 +11,9 @@ import {
   HEARTBEATS_PER_ELECTION_MIN,
   SEED_STORES_MAX,
   type StoreSettings,
-} from './schema.js';
-import { checkExposure } from './tls.js';
-import { checkWorkers } from './workers.js';
+} from './schema.ts';
+import { checkExposure } from './tls.ts';
+import { checkWorkers } from './workers.ts';
 
 /**
  * A check that spans several keys. It throws INVALID_ARGUMENT with a message that begins with the most relevant key,

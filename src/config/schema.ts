@@ -1,13 +1,13 @@
 import * as z from 'zod';
-import { DEFAULT_ADVANCE_LIMITS as defaultLimits, FREE_COUNT_MAX } from '../alloc/api/limits.js';
-import { ADVANCE_MAX } from '../alloc/counters/counters.js';
-import { DEFAULT_RAISE_AHEAD_MS, RAISE_AHEAD_MAX_MS, RAISE_AHEAD_MIN_MS } from '../alloc/counters/preallocator.js';
-import { invalid, show } from '../base/errors.js';
-import { ENDPOINTS_MAX } from '../model/address.js';
-import { DEFAULT_GEOMETRY, SECTIONS_MAX, UIDS_PER_SECTION_MAX } from '../model/geometry.js';
-import { parseName, UID_MAX } from '../model/ids.js';
-import { DEFAULT_JUMP_RATE, JUMP_RATE_MAX } from '../model/jump.js';
-import { DEFAULT_KEY_SLOT_COUNT, KEY_SLOTS_MAX } from '../model/keys.js';
+import { DEFAULT_ADVANCE_LIMITS as defaultLimits, FREE_COUNT_MAX } from '../alloc/api/limits.ts';
+import { ADVANCE_MAX } from '../alloc/counters/counters.ts';
+import { DEFAULT_RAISE_AHEAD_MS, RAISE_AHEAD_MAX_MS, RAISE_AHEAD_MIN_MS } from '../alloc/counters/preallocator.ts';
+import { invalid, show } from '../base/errors.ts';
+import { ENDPOINTS_MAX } from '../model/address.ts';
+import { DEFAULT_GEOMETRY, SECTIONS_MAX, UIDS_PER_SECTION_MAX } from '../model/geometry.ts';
+import { parseName, UID_MAX } from '../model/ids.ts';
+import { DEFAULT_JUMP_RATE, JUMP_RATE_MAX } from '../model/jump.ts';
+import { DEFAULT_KEY_SLOT_COUNT, KEY_SLOTS_MAX } from '../model/keys.ts';
 import {
   DEFAULT_LEASE_TERMS,
   DEFAULT_RENEW_EVERY_MS,
@@ -15,12 +15,12 @@ import {
   LEASE_MAX_MS,
   LEASE_MIN_MS,
   MARGIN_MAX_MS,
-} from '../model/lease.js';
-import { STANDBYS_MAX } from '../model/policy.js';
-import { DEFAULT_WRITE_TIMEOUT_MS, WRITE_TIMEOUT_MAX_MS, WRITE_TIMEOUT_MIN_MS } from '../model/stable.js';
-import * as fields from './fields.js';
-import { type ListenAddresses, type NodeRole, PORTS } from './ports.js';
-import { allocTls, storeTls } from './tls.js';
+} from '../model/lease.ts';
+import { STANDBYS_MAX } from '../model/policy.ts';
+import { DEFAULT_WRITE_TIMEOUT_MS, WRITE_TIMEOUT_MAX_MS, WRITE_TIMEOUT_MIN_MS } from '../model/stable.ts';
+import * as fields from './fields.ts';
+import { type ListenAddresses, type NodeRole, PORTS } from './ports.ts';
+import { allocTls, storeTls } from './tls.ts';
 
 /** The default size of a raise (the step of WeChat's seqsvr). Anything above RAISE_BY_MAX would only waste numbers. */
 const DEFAULT_RAISE_BY = 10_000n;

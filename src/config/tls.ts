@@ -1,8 +1,8 @@
 import * as z from 'zod';
-import { invalid } from '../base/errors.js';
-import { resolveNodePath } from '../base/paths.js';
-import { isLoopback } from '../model/address.js';
-import * as fields from './fields.js';
+import { invalid } from '../base/errors.ts';
+import { resolveNodePath } from '../base/paths.ts';
+import { isLoopback } from '../model/address.ts';
+import * as fields from './fields.ts';
 
 /** The absolute paths of the PEM files of one TLS identity. */
 export interface TlsFiles {

@@ -1,9 +1,9 @@
 import { isIP, SocketAddress } from 'node:net';
 import type { z } from 'zod';
-import { isLoopback, isWildcard, splitAddress } from '../model/address.js';
-import type { ConfigDocument, ConfigProblem, KeyPath } from './document.js';
-import { type ConfigKey, keysOf } from './keys.js';
-import type { StoreSettings } from './schema.js';
+import { isLoopback, isWildcard, splitAddress } from '../model/address.ts';
+import type { ConfigDocument, ConfigProblem, KeyPath } from './document.ts';
+import { type ConfigKey, keysOf } from './keys.ts';
+import type { StoreSettings } from './schema.ts';
 
 /** Matches a shell, Windows or template variable. Config files do not expand variables. */
 const PLACEHOLDER = /\$\{?[A-Za-z_]|%[A-Za-z_]+%|\{\{|<[^>]*>/;

@@ -1,8 +1,8 @@
-import { SeqError } from '../base/errors.js';
-import { joinNodePath } from '../base/paths.js';
-import { splitAddress } from '../model/address.js';
-import { parseName } from '../model/ids.js';
-import { type ListenAddresses, listenAddressesOf, portKeysOf } from './ports.js';
+import { SeqError } from '../base/errors.ts';
+import { joinNodePath } from '../base/paths.ts';
+import { splitAddress } from '../model/address.ts';
+import { parseName } from '../model/ids.ts';
+import { type ListenAddresses, listenAddressesOf, portKeysOf } from './ports.ts';
 
 /** The settings from which each worker's own name, ports and data directory are derived. */
 interface WorkerSettings extends ListenAddresses<'alloc'> {

@@ -1,11 +1,11 @@
-import type { Clock } from '../base/clock.js';
-import { SeqError, show } from '../base/errors.js';
-import { isWildcard, splitAddress } from '../model/address.js';
-import { parseName } from '../model/ids.js';
-import { ANNOUNCED_COUNT_MAX, HOLDER_LENGTH_MAX } from '../rpc/auth/expiry.js';
-import type { GatewayStatus } from '../rpc/gen/seqsvr/v1/admin.js';
-import { type CheckInRequest, type CheckInResponse, ConsoleServiceService } from '../rpc/gen/seqsvr/v1/console.js';
-import type { Handlers, Service } from '../rpc/server/service.js';
+import type { Clock } from '../base/clock.ts';
+import { SeqError, show } from '../base/errors.ts';
+import { isWildcard, splitAddress } from '../model/address.ts';
+import { parseName } from '../model/ids.ts';
+import { ANNOUNCED_COUNT_MAX, HOLDER_LENGTH_MAX } from '../rpc/auth/expiry.ts';
+import type { GatewayStatus } from '../rpc/gen/seqsvr/v1/admin.ts';
+import { type CheckInRequest, type CheckInResponse, ConsoleServiceService } from '../rpc/gen/seqsvr/v1/console.ts';
+import type { Handlers, Service } from '../rpc/server/service.ts';
 
 /** How often a gateway reports to each store. */
 export const CHECK_IN_EVERY_MS = 2_000;

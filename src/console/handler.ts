@@ -1,10 +1,10 @@
 import { readFile } from 'node:fs/promises';
 import type { IncomingMessage } from 'node:http';
 import { isIP } from 'node:net';
-import { type ErrorCode, hasCode, SeqError, show } from '../base/errors.js';
-import { allowHeader, methodOf, targetOf } from '../base/request-target.js';
-import { authorizeRead } from '../rpc/auth/access.js';
-import type { AdminResponse, ConsolePort, Identify } from '../telemetry/admin-server.js';
+import { type ErrorCode, hasCode, SeqError, show } from '../base/errors.ts';
+import { allowHeader, methodOf, targetOf } from '../base/request-target.ts';
+import { authorizeRead } from '../rpc/auth/access.ts';
+import type { AdminResponse, ConsolePort, Identify } from '../telemetry/admin-server.ts';
 
 export const CONSOLE_PATH = '/console/';
 const API_PATH = `${CONSOLE_PATH}api/`;

@@ -1,12 +1,12 @@
-import type { Clock } from '../base/clock.js';
-import { formatAge } from '../base/duration.js';
-import { inSlices, type Steps } from '../base/slices.js';
-import { isDialable, isLoopback, isWildcard, splitAddress } from '../model/address.js';
-import type { AlarmKind } from '../model/alarms.js';
-import { type Geometry, sectionCountOf } from '../model/geometry.js';
-import { type RoutingTable, type SectionRange, splitRanges } from '../model/routing.js';
-import { writeTimeoutMsOf } from '../model/stable.js';
-import type { GetStatusResponse, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.js';
+import type { Clock } from '../base/clock.ts';
+import { formatAge } from '../base/duration.ts';
+import { inSlices, type Steps } from '../base/slices.ts';
+import { isDialable, isLoopback, isWildcard, splitAddress } from '../model/address.ts';
+import type { AlarmKind } from '../model/alarms.ts';
+import { type Geometry, sectionCountOf } from '../model/geometry.ts';
+import { type RoutingTable, type SectionRange, splitRanges } from '../model/routing.ts';
+import { writeTimeoutMsOf } from '../model/stable.ts';
+import type { GetStatusResponse, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.ts';
 import {
   type ClusterReport,
   gatewayAlarmsOf,
@@ -15,7 +15,7 @@ import {
   type NodeView,
   START_COMMAND,
   viewOf,
-} from '../admin/cluster-health.js';
+} from '../admin/cluster-health.ts';
 import {
   type GatewayReport,
   gatewayReportsOf,
@@ -26,7 +26,7 @@ import {
   sum,
   type Traffic,
   trafficOf,
-} from './traffic.js';
+} from './traffic.ts';
 
 export const DECISIONS_MAX = 10;
 /** The time between two samples grows with the cluster, because each sample queries every node. */

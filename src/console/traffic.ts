@@ -1,8 +1,8 @@
-import { formatAge } from '../base/duration.js';
-import { DURATION_BUCKETS } from '../base/histogram.js';
-import type { CallCounts, GatewayStatus } from '../rpc/gen/seqsvr/v1/admin.js';
-import type { NodeAnswer } from '../admin/cluster-health.js';
-import { gatewayIdOf, SILENT_AFTER_MS } from './gateways.js';
+import { formatAge } from '../base/duration.ts';
+import { DURATION_BUCKETS } from '../base/histogram.ts';
+import type { CallCounts, GatewayStatus } from '../rpc/gen/seqsvr/v1/admin.ts';
+import type { NodeAnswer } from '../admin/cluster-health.ts';
+import { gatewayIdOf, SILENT_AFTER_MS } from './gateways.ts';
 
 /** The traffic between the last two samples. A figure is `undefined` if it is unknown or has no calls to describe. */
 export interface Traffic extends Omit<CallRates, 'servedPerSecond'> {

@@ -1,20 +1,20 @@
-import { optional } from '../base/errors.js';
-import type { Observer } from '../base/observer.js';
-import type { NodeConfig } from '../config/config.js';
-import { ConsoleHandler } from '../console/handler.js';
-import { Monitor, type Sample } from '../console/overview.js';
-import { splitAddress } from '../model/address.js';
-import type { AuditEvent } from '../rpc/auth/audit.js';
-import type { GetStatusResponse } from '../rpc/gen/seqsvr/v1/admin.js';
-import type { Transport } from '../rpc/transport.js';
-import { AdminServer, type PrimaryCheck, type ReadinessCheck } from '../telemetry/admin-server.js';
-import { type DebugOptions, Profiler } from '../telemetry/debug-handler.js';
-import { eventLogger } from '../telemetry/log.js';
-import type { Metrics } from '../telemetry/metrics.js';
-import { nodeQueries, type QueryNodes } from './console-samples.js';
-import { configPage, type Pages } from './debug-pages.js';
-import type { ProcessContext, Running } from './process.js';
-import type { PortSecurity } from './security.js';
+import { optional } from '../base/errors.ts';
+import type { Observer } from '../base/observer.ts';
+import type { NodeConfig } from '../config/config.ts';
+import { ConsoleHandler } from '../console/handler.ts';
+import { Monitor, type Sample } from '../console/overview.ts';
+import { splitAddress } from '../model/address.ts';
+import type { AuditEvent } from '../rpc/auth/audit.ts';
+import type { GetStatusResponse } from '../rpc/gen/seqsvr/v1/admin.ts';
+import type { Transport } from '../rpc/transport.ts';
+import { AdminServer, type PrimaryCheck, type ReadinessCheck } from '../telemetry/admin-server.ts';
+import { type DebugOptions, Profiler } from '../telemetry/debug-handler.ts';
+import { eventLogger } from '../telemetry/log.ts';
+import type { Metrics } from '../telemetry/metrics.ts';
+import { nodeQueries, type QueryNodes } from './console-samples.ts';
+import { configPage, type Pages } from './debug-pages.ts';
+import type { ProcessContext, Running } from './process.ts';
+import type { PortSecurity } from './security.ts';
 
 /** The metrics, readiness checks and debug pages of a node's admin port. */
 export interface Telemetry<Event, Node> {

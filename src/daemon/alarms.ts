@@ -1,13 +1,13 @@
 import { readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import type { AllocEvent } from '../alloc/events.js';
-import { type Clock, every } from '../base/clock.js';
-import { type Observer, observeTypes } from '../base/observer.js';
-import type { ActiveAlarms } from '../model/alarms.js';
-import type { DiskUse } from '../store/api/admin-service.js';
-import type { StoreEvent } from '../store/events.js';
-import { findDeletedFile } from '../store/storage/data-dir.js';
-import { type DiskSpace, diskSpaceAt } from '../telemetry/store-metrics.js';
+import type { AllocEvent } from '../alloc/events.ts';
+import { type Clock, every } from '../base/clock.ts';
+import { type Observer, observeTypes } from '../base/observer.ts';
+import type { ActiveAlarms } from '../model/alarms.ts';
+import type { DiskUse } from '../store/api/admin-service.ts';
+import type { StoreEvent } from '../store/events.ts';
+import { findDeletedFile } from '../store/storage/data-dir.ts';
+import { type DiskSpace, diskSpaceAt } from '../telemetry/store-metrics.ts';
 
 /**
  * A shorter jump may only mean that the process was descheduled between two clock readings. The node has already

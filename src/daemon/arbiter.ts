@@ -1,15 +1,15 @@
-import { Arbiter } from '../arbiter/arbiter.js';
-import type { Candidate, ClusterView, OwnedRange, Move } from '../arbiter/cluster-view.js';
-import type { ArbiterOptions, ArbiterPort, Decision } from '../arbiter/port.js';
-import type { Clock } from '../base/clock.js';
-import { sectionCountOf } from '../model/geometry.js';
-import type { AllocId, Incarnation } from '../model/ids.js';
-import { stableAfterMsOf } from '../model/stable.js';
-import { isSame, type Version } from '../model/version.js';
-import type { PlacementPort, PlannedMove } from '../store/arbiter-port.js';
-import type { StoreNode } from '../store/node.js';
-import type { ApplyResult } from '../store/state/result.js';
-import type { Alloc, StoreState } from '../store/state/state.js';
+import { Arbiter } from '../arbiter/arbiter.ts';
+import type { Candidate, ClusterView, OwnedRange, Move } from '../arbiter/cluster-view.ts';
+import type { ArbiterOptions, ArbiterPort, Decision } from '../arbiter/port.ts';
+import type { Clock } from '../base/clock.ts';
+import { sectionCountOf } from '../model/geometry.ts';
+import type { AllocId, Incarnation } from '../model/ids.ts';
+import { stableAfterMsOf } from '../model/stable.ts';
+import { isSame, type Version } from '../model/version.ts';
+import type { PlacementPort, PlannedMove } from '../store/arbiter-port.ts';
+import type { StoreNode } from '../store/node.ts';
+import type { ApplyResult } from '../store/state/result.ts';
+import type { Alloc, StoreState } from '../store/state/state.ts';
 
 /** Maximum ranges in one decision. At about 100 bytes each, the entry stays far below a peer's frame limit. */
 const RANGES_PER_DECISION_MAX = 10_000;

@@ -1,6 +1,6 @@
-import type { Clock } from '../base/clock.js';
-import { type Lifetime, renewalOf } from '../rpc/auth/expiry.js';
-import type { ComponentLog } from './log-lines.js';
+import type { Clock } from '../base/clock.ts';
+import { type Lifetime, renewalOf } from '../rpc/auth/expiry.ts';
+import type { ComponentLog } from './log-lines.ts';
 
 const DAY_MS = 86_400_000;
 /** In each period, a rejected certificate is logged once, and at most REJECTIONS_MAX different ones are. */

@@ -1,21 +1,21 @@
-import { DrainDeadline } from '../alloc/drain-deadline.js';
-import { type Clock, every, sleep } from '../base/clock.js';
-import { refusalOf, SeqError } from '../base/errors.js';
-import { waitingJumpText } from '../model/jump.js';
-import { NO_CLUSTER } from '../model/no-cluster.js';
-import type { StoreNode } from '../store/node.js';
-import type { AllocContext } from './alloc.js';
-import { QUARANTINED } from './exit.js';
+import { DrainDeadline } from '../alloc/drain-deadline.ts';
+import { type Clock, every, sleep } from '../base/clock.ts';
+import { refusalOf, SeqError } from '../base/errors.ts';
+import { waitingJumpText } from '../model/jump.ts';
+import { NO_CLUSTER } from '../model/no-cluster.ts';
+import type { StoreNode } from '../store/node.ts';
+import type { AllocContext } from './alloc.ts';
+import { QUARANTINED } from './exit.ts';
 import {
   type CombinedStore,
   LeaderIsolation,
   LeaderPlacement,
   nextLeaderOf,
   PLACEMENT_CHECK_EVERY_MS,
-} from './leader-placement.js';
-import type { ProcessContext, Running } from './process.js';
-import { HAND_OVER_MS, STARTING_GRACE_MS, STOP_LIMIT_MS, stopLimitsOf } from './stop-limits.js';
-import type { StoreContext } from './store.js';
+} from './leader-placement.ts';
+import type { ProcessContext, Running } from './process.ts';
+import { HAND_OVER_MS, STARTING_GRACE_MS, STOP_LIMIT_MS, stopLimitsOf } from './stop-limits.ts';
+import type { StoreContext } from './store.ts';
 
 /** Processes that are told to stop within this time of each other count as stopping together. */
 const STOP_SKEW_MS = 1_000;

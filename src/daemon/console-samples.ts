@@ -1,17 +1,17 @@
-import type { AllocServer } from '../alloc/server.js';
-import { type Clock, sleep } from '../base/clock.js';
-import { SeqError } from '../base/errors.js';
-import { consoleAddressOf, DECISIONS_MAX, type Sample } from '../console/overview.js';
-import { isDialable } from '../model/address.js';
-import { nodeIdentityOf } from '../model/identity.js';
-import type { RoutingTable } from '../model/routing.js';
-import { ChannelPool } from '../rpc/client/channel-pool.js';
-import { ConsoleServiceService } from '../rpc/gen/seqsvr/v1/console.js';
-import type { Transport } from '../rpc/transport.js';
-import type { StoreServer } from '../store/server.js';
-import { wasRemoved } from '../store/state/lift.js';
-import { fetchStatuses, type QueryOptions } from '../admin/cluster-health.js';
-import { fetchSighting, judgeHistories, withHistories } from '../admin/histories.js';
+import type { AllocServer } from '../alloc/server.ts';
+import { type Clock, sleep } from '../base/clock.ts';
+import { SeqError } from '../base/errors.ts';
+import { consoleAddressOf, DECISIONS_MAX, type Sample } from '../console/overview.ts';
+import { isDialable } from '../model/address.ts';
+import { nodeIdentityOf } from '../model/identity.ts';
+import type { RoutingTable } from '../model/routing.ts';
+import { ChannelPool } from '../rpc/client/channel-pool.ts';
+import { ConsoleServiceService } from '../rpc/gen/seqsvr/v1/console.ts';
+import type { Transport } from '../rpc/transport.ts';
+import type { StoreServer } from '../store/server.ts';
+import { wasRemoved } from '../store/state/lift.ts';
+import { fetchStatuses, type QueryOptions } from '../admin/cluster-health.ts';
+import { fetchSighting, judgeHistories, withHistories } from '../admin/histories.ts';
 
 /** How long a node may take to report its status to the console. */
 const STATUS_LIMIT_MS = 1_000;

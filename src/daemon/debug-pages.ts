@@ -1,15 +1,15 @@
-import type { AllocServer } from '../alloc/server.js';
-import type { NodeConfig } from '../config/config.js';
-import { type ConfigKey, keysOf } from '../config/keys.js';
-import { isSecret, REDACTED } from '../config/reference.js';
-import { CONFIG_SCHEMAS } from '../config/schema.js';
-import { routeRowsOf, type RoutingTable, splitRanges } from '../model/routing.js';
-import type { RaftCore } from '../raft/core.js';
-import { highestOf } from '../model/ceilings.js';
-import { versionToWire } from '../rpc/codec/model.js';
-import type { GetStatusResponse } from '../rpc/gen/seqsvr/v1/admin.js';
-import type { StoreServer } from '../store/server.js';
-import type { DebugOptions, Slice } from '../telemetry/debug-handler.js';
+import type { AllocServer } from '../alloc/server.ts';
+import type { NodeConfig } from '../config/config.ts';
+import { type ConfigKey, keysOf } from '../config/keys.ts';
+import { isSecret, REDACTED } from '../config/reference.ts';
+import { CONFIG_SCHEMAS } from '../config/schema.ts';
+import { routeRowsOf, type RoutingTable, splitRanges } from '../model/routing.ts';
+import type { RaftCore } from '../raft/core.ts';
+import { highestOf } from '../model/ceilings.ts';
+import { versionToWire } from '../rpc/codec/model.ts';
+import type { GetStatusResponse } from '../rpc/gen/seqsvr/v1/admin.ts';
+import type { StoreServer } from '../store/server.ts';
+import type { DebugOptions, Slice } from '../telemetry/debug-handler.ts';
 
 export type Pages = DebugOptions['pages'];
 

@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import gte from 'semver/functions/gte.js';
-import { hasCode } from '../base/errors.js';
-import { RefusedError } from './exit.js';
+import { hasCode } from '../base/errors.ts';
+import { RefusedError } from './exit.ts';
 
 /**
  * The minimum version of a dependency. Older versions have known vulnerabilities, so a node refuses to start with them.

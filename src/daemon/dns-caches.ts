@@ -1,17 +1,17 @@
 import { isIP } from 'node:net';
-import { hasSavedCounters } from '../alloc/handoff/counters-file.js';
-import { KnownStoresFile } from '../alloc/known-stores.js';
-import { sleep } from '../base/clock.js';
-import type { AllocConfig } from '../config/config.js';
-import { bareHostOf, isWildcard } from '../model/address.js';
-import { ChannelPool } from '../rpc/client/channel-pool.js';
-import { tableFromWire } from '../rpc/codec/model.js';
-import { HealthCheckResponse_ServingStatus as Health, HealthService } from '../rpc/gen/grpc/health/v1/health.js';
-import { RouteServiceService } from '../rpc/gen/seqsvr/v1/seq.js';
-import { type FindNamesakeRequest, StoreServiceService } from '../rpc/gen/seqsvr/v1/store.js';
-import type { Transport } from '../rpc/transport.js';
-import { ownAddresses } from './own-address.js';
-import type { ProcessContext } from './process.js';
+import { hasSavedCounters } from '../alloc/handoff/counters-file.ts';
+import { KnownStoresFile } from '../alloc/known-stores.ts';
+import { sleep } from '../base/clock.ts';
+import type { AllocConfig } from '../config/config.ts';
+import { bareHostOf, isWildcard } from '../model/address.ts';
+import { ChannelPool } from '../rpc/client/channel-pool.ts';
+import { tableFromWire } from '../rpc/codec/model.ts';
+import { HealthCheckResponse_ServingStatus as Health, HealthService } from '../rpc/gen/grpc/health/v1/health.ts';
+import { RouteServiceService } from '../rpc/gen/seqsvr/v1/seq.ts';
+import { type FindNamesakeRequest, StoreServiceService } from '../rpc/gen/seqsvr/v1/store.ts';
+import type { Transport } from '../rpc/transport.ts';
+import { ownAddresses } from './own-address.ts';
+import type { ProcessContext } from './process.ts';
 
 /** The DNS of Kubernetes keeps an answer for 30 s, and takes a moment to learn the address of a new pod. */
 export const DNS_CACHE_MS = 33_000;

@@ -1,9 +1,9 @@
-import type { Clock } from '../base/clock.js';
-import { SeqError } from '../base/errors.js';
-import { parseAllocId } from '../model/ids.js';
-import type { Caller, StoreClient } from '../store/client/client.js';
-import type { NodeLog } from './log-lines.js';
-import type { Child } from './supervisor.js';
+import type { Clock } from '../base/clock.ts';
+import { SeqError } from '../base/errors.ts';
+import { parseAllocId } from '../model/ids.ts';
+import type { Caller, StoreClient } from '../store/client/client.ts';
+import type { NodeLog } from './log-lines.ts';
+import type { Child } from './supervisor.ts';
 
 /**
  * How long a report is retried. A report saves the arbiter from waiting out a lease. A newly elected leader restarts

@@ -1,8 +1,8 @@
 import { userInfo } from 'node:os';
-import { type ConnectionFault, type ErrorCode, hasCode, messageOf, SeqError } from '../base/errors.js';
-import { NO_CLUSTER } from '../model/no-cluster.js';
-import { mainFaultOf } from '../rpc/connection-fault.js';
-import { CorruptionError, SnapshotCorruptionError } from '../store/storage/errors.js';
+import { type ConnectionFault, type ErrorCode, hasCode, messageOf, SeqError } from '../base/errors.ts';
+import { NO_CLUSTER } from '../model/no-cluster.ts';
+import { mainFaultOf } from '../rpc/connection-fault.ts';
+import { CorruptionError, SnapshotCorruptionError } from '../store/storage/errors.ts';
 
 /** The process exit codes. They are a public interface: scripts depend on them. */
 export const EXIT = {

@@ -1,25 +1,25 @@
-import { callerQuotas } from '../alloc/api/limits.js';
-import { every, sleep } from '../base/clock.js';
-import { optional, SeqError } from '../base/errors.js';
-import type { SetConnections } from '../client/routing/set.js';
-import type { GatewayConfig } from '../config/config.js';
-import { CHECK_IN_EVERY_MS } from '../console/gateways.js';
-import { GrpcGateway } from '../gateway/grpc/server.js';
-import { isDialable } from '../model/address.js';
-import type { Cost } from '../model/operation.js';
-import type { RoutingTable } from '../model/routing.js';
-import { ChannelPool } from '../rpc/client/channel-pool.js';
-import type { GatewayStatus } from '../rpc/gen/seqsvr/v1/admin.js';
-import { ConsoleServiceService } from '../rpc/gen/seqsvr/v1/console.js';
-import { Metrics } from '../telemetry/metrics.js';
+import { callerQuotas } from '../alloc/api/limits.ts';
+import { every, sleep } from '../base/clock.ts';
+import { optional, SeqError } from '../base/errors.ts';
+import type { SetConnections } from '../client/routing/set.ts';
+import type { GatewayConfig } from '../config/config.ts';
+import { CHECK_IN_EVERY_MS } from '../console/gateways.ts';
+import { GrpcGateway } from '../gateway/grpc/server.ts';
+import { isDialable } from '../model/address.ts';
+import type { Cost } from '../model/operation.ts';
+import type { RoutingTable } from '../model/routing.ts';
+import { ChannelPool } from '../rpc/client/channel-pool.ts';
+import type { GatewayStatus } from '../rpc/gen/seqsvr/v1/admin.ts';
+import { ConsoleServiceService } from '../rpc/gen/seqsvr/v1/console.ts';
+import { Metrics } from '../telemetry/metrics.ts';
 import {
   addCallMetrics,
   addCertificateMetrics,
   addLimiterMetrics,
   addRoutingMetrics,
-} from '../telemetry/node-metrics.js';
-import { withAdmin } from './admin.js';
-import { gatewayPages } from './debug-pages.js';
+} from '../telemetry/node-metrics.ts';
+import { withAdmin } from './admin.ts';
+import { gatewayPages } from './debug-pages.ts';
 import {
   budgetHostOf,
   gatewayBackend,
@@ -27,11 +27,11 @@ import {
   gatewayPortsOf,
   processSampler,
   withGateways,
-} from './gateways.js';
-import type { ProcessContext, Running } from './process.js';
-import { nodeSecurity, type NodeSecurity, withSecurity } from './security.js';
-import { gatewayTelemetry } from './telemetry.js';
-import { programVersion } from './version.js';
+} from './gateways.ts';
+import type { ProcessContext, Running } from './process.ts';
+import { nodeSecurity, type NodeSecurity, withSecurity } from './security.ts';
+import { gatewayTelemetry } from './telemetry.ts';
+import { programVersion } from './version.ts';
 
 /** How often a gateway fetches the routing table, which also shows whether it reaches its cluster. */
 const PROBE_EVERY_MS = 1_000;

@@ -1,7 +1,7 @@
 import { getHeapSpaceStatistics, getHeapStatistics, setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-import { type Clock, every } from '../base/clock.js';
-import { eventLoopActiveMs } from '../base/event-loop.js';
+import { type Clock, every } from '../base/clock.ts';
+import { eventLoopActiveMs } from '../base/event-loop.ts';
 
 /** How often a node checks whether it is idle enough to collect garbage. */
 export const IDLE_CHECK_EVERY_MS = 60_000;

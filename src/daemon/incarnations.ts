@@ -1,8 +1,8 @@
-import type { AllocServer } from '../alloc/server.js';
-import { sleep } from '../base/clock.js';
-import { SeqError } from '../base/errors.js';
-import type { ProcessContext } from './process.js';
-import { STARTING_GRACE_MS } from './stop-limits.js';
+import type { AllocServer } from '../alloc/server.ts';
+import { sleep } from '../base/clock.ts';
+import { SeqError } from '../base/errors.ts';
+import type { ProcessContext } from './process.ts';
+import { STARTING_GRACE_MS } from './stop-limits.ts';
 
 /** The pause before each new incarnation. It keeps two AllocSvrs with one name from superseding each other rapidly. */
 export const RESTART_AFTER_MS = 1_000;

@@ -1,12 +1,12 @@
-import type { Arbiter } from '../arbiter/arbiter.js';
-import { SeqError } from '../base/errors.js';
-import { activeAllocsOf } from '../model/active.js';
-import { bareHostOf } from '../model/address.js';
-import { keepsTogether } from '../store/api/store-service.js';
-import type { MemberView } from '../store/membership.js';
-import type { StoreNode } from '../store/node.js';
-import { wasRemoved } from '../store/state/lift.js';
-import type { Alloc } from '../store/state/state.js';
+import type { Arbiter } from '../arbiter/arbiter.ts';
+import { SeqError } from '../base/errors.ts';
+import { activeAllocsOf } from '../model/active.ts';
+import { bareHostOf } from '../model/address.ts';
+import { keepsTogether } from '../store/api/store-service.ts';
+import type { MemberView } from '../store/membership.ts';
+import type { StoreNode } from '../store/node.ts';
+import { wasRemoved } from '../store/state/lift.ts';
+import type { Alloc } from '../store/state/state.ts';
 
 export const PLACEMENT_CHECK_EVERY_MS = 1_000;
 /** How long the cluster must stay healthy and free of moves first. */

@@ -1,11 +1,11 @@
 import { readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { replaceFileSync } from '../base/durable-file.js';
-import { OWNER_ONLY } from '../base/private-files.js';
-import { isLoopback, splitAddress } from '../model/address.js';
-import { LocalTokenGuard } from '../rpc/auth/local-token.js';
-import type { Transport } from '../rpc/transport.js';
-import { ignoreSystemErrors } from '../base/errors.js';
+import { replaceFileSync } from '../base/durable-file.ts';
+import { OWNER_ONLY } from '../base/private-files.ts';
+import { isLoopback, splitAddress } from '../model/address.ts';
+import { LocalTokenGuard } from '../rpc/auth/local-token.ts';
+import type { Transport } from '../rpc/transport.ts';
+import { ignoreSystemErrors } from '../base/errors.ts';
 
 /** Each line has a loopback port of `serve` and its token. */
 export const LOCAL_TOKEN_FILE = 'local-token';

@@ -1,7 +1,7 @@
-import type { AllocEvent } from '../alloc/events.js';
-import type { AuditEvent } from '../rpc/auth/audit.js';
-import type { StoreEvent } from '../store/events.js';
-import type { Log, LogLevel } from '../telemetry/log.js';
+import type { AllocEvent } from '../alloc/events.ts';
+import type { AuditEvent } from '../rpc/auth/audit.ts';
+import type { StoreEvent } from '../store/events.ts';
+import type { Log, LogLevel } from '../telemetry/log.ts';
 
 /** The typed log of a process. Its own write() logs under the `process` component. */
 export interface NodeLog extends ComponentLog<'process'> {

@@ -1,10 +1,10 @@
 import { connect, createServer, isIP, type Socket } from 'node:net';
 import { type NetworkInterfaceInfo, networkInterfaces } from 'node:os';
-import { type Clock, systemClock } from '../base/clock.js';
-import { hasCode } from '../base/errors.js';
-import { systemRandom } from '../base/random.js';
-import type { NodeConfig } from '../config/config.js';
-import { bareHostOf, isDialable, isLoopback, isWildcard, splitAddress } from '../model/address.js';
+import { type Clock, systemClock } from '../base/clock.ts';
+import { hasCode } from '../base/errors.ts';
+import { systemRandom } from '../base/random.ts';
+import type { NodeConfig } from '../config/config.ts';
+import { bareHostOf, isDialable, isLoopback, isWildcard, splitAddress } from '../model/address.ts';
 
 /** How long the probe may take after its lookup, which the system's resolver limits. */
 const PROBE_LIMIT_MS = 4_000;

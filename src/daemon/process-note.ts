@@ -1,11 +1,11 @@
 import { readFileSync, readlinkSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { replaceFileSync } from '../base/durable-file.js';
-import { hasCode } from '../base/errors.js';
-import type { TlsFiles } from '../config/tls.js';
-import { isDialable } from '../model/address.js';
-import { parseAllocId, parseIncarnation } from '../model/ids.js';
-import type { Caller } from '../store/client/client.js';
+import { replaceFileSync } from '../base/durable-file.ts';
+import { hasCode } from '../base/errors.ts';
+import type { TlsFiles } from '../config/tls.ts';
+import { isDialable } from '../model/address.ts';
+import { parseAllocId, parseIncarnation } from '../model/ids.ts';
+import type { Caller } from '../store/client/client.ts';
 
 /** Names the directory of the notes. It is no config key, so a release that does not know it still starts. */
 export const RUNTIME_DIR_ENV = 'SEQSVR_RUNTIME_DIR';

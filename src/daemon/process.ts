@@ -1,13 +1,13 @@
-import type { Clock } from '../base/clock.js';
-import { messageOf, SeqError } from '../base/errors.js';
-import type { Random } from '../base/random.js';
-import { type Incarnation, parseIncarnation } from '../model/ids.js';
-import type { LogThreshold } from '../telemetry/log-level.js';
-import { type RecentLog, stderrSink } from '../telemetry/log.js';
-import { diskAdvice, EXIT, exitCodeOf, headline, RefusedError, withUser } from './exit.js';
-import type { NodeLog } from './log-lines.js';
-import { hasTerminal } from './signals.js';
-import { STOP_LIMIT_MS } from './stop-limits.js';
+import type { Clock } from '../base/clock.ts';
+import { messageOf, SeqError } from '../base/errors.ts';
+import type { Random } from '../base/random.ts';
+import { type Incarnation, parseIncarnation } from '../model/ids.ts';
+import type { LogThreshold } from '../telemetry/log-level.ts';
+import { type RecentLog, stderrSink } from '../telemetry/log.ts';
+import { diskAdvice, EXIT, exitCodeOf, headline, RefusedError, withUser } from './exit.ts';
+import type { NodeLog } from './log-lines.ts';
+import { hasTerminal } from './signals.ts';
+import { STOP_LIMIT_MS } from './stop-limits.ts';
 
 /** The variable that a supervisor sets in its children. */
 export const SUPERVISED_ENV = 'SEQSVR_SUPERVISED';

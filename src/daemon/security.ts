@@ -1,21 +1,21 @@
-import type { Clock } from '../base/clock.js';
-import { EventThrottle } from '../base/observer.js';
-import type { NodeConfig } from '../config/config.js';
-import type { TlsFiles } from '../config/tls.js';
-import { bareHostOf } from '../model/address.js';
-import { ActiveAlarms } from '../model/alarms.js';
-import type { AuditEvent } from '../rpc/auth/audit.js';
-import { Authenticator, type TokenLookup } from '../rpc/auth/authenticator.js';
-import { CallerCertificates } from '../rpc/auth/caller-certificates.js';
-import { ANNOUNCED_COUNT_MAX, isExpiring } from '../rpc/auth/expiry.js';
-import type { ExpiringCertificates, TokenSummary } from '../rpc/gen/seqsvr/v1/admin.js';
-import type { ServerSecurity } from '../rpc/server/server.js';
-import { nodeTransport, type Transport } from '../rpc/transport.js';
-import { eventLogger } from '../telemetry/log.js';
-import { CertificateLog, type KnownCertificate } from './certificate-log.js';
-import type { ProcessContext, Running } from './process.js';
-import { earliestExpiryMs, type WatchedFiles, watchTlsFiles } from './tls-files.js';
-import { summarizeTokens, watchTokenFile } from './token-file.js';
+import type { Clock } from '../base/clock.ts';
+import { EventThrottle } from '../base/observer.ts';
+import type { NodeConfig } from '../config/config.ts';
+import type { TlsFiles } from '../config/tls.ts';
+import { bareHostOf } from '../model/address.ts';
+import { ActiveAlarms } from '../model/alarms.ts';
+import type { AuditEvent } from '../rpc/auth/audit.ts';
+import { Authenticator, type TokenLookup } from '../rpc/auth/authenticator.ts';
+import { CallerCertificates } from '../rpc/auth/caller-certificates.ts';
+import { ANNOUNCED_COUNT_MAX, isExpiring } from '../rpc/auth/expiry.ts';
+import type { ExpiringCertificates, TokenSummary } from '../rpc/gen/seqsvr/v1/admin.ts';
+import type { ServerSecurity } from '../rpc/server/server.ts';
+import { nodeTransport, type Transport } from '../rpc/transport.ts';
+import { eventLogger } from '../telemetry/log.ts';
+import { CertificateLog, type KnownCertificate } from './certificate-log.ts';
+import type { ProcessContext, Running } from './process.ts';
+import { earliestExpiryMs, type WatchedFiles, watchTlsFiles } from './tls-files.ts';
+import { summarizeTokens, watchTokenFile } from './token-file.ts';
 
 export interface PortSecurity extends ServerSecurity {
   /** Whether any of the node's own certificates has expired, which fails its readiness. */

@@ -3,7 +3,7 @@ import type * as Inspector from 'node:inspector';
 import { createRequire } from 'node:module';
 import { constants } from 'node:os';
 import { isatty } from 'node:tty';
-import { type Clock, every } from '../base/clock.js';
+import { type Clock, every } from '../base/clock.ts';
 
 /**
  * npm forwards Ctrl-C to a child that has already received it from the terminal. A signal this soon after the first

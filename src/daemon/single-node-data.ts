@@ -1,10 +1,10 @@
 import { existsSync } from 'node:fs';
 import { readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { type Clock, wallMsOf } from '../base/clock.js';
-import { applyAll } from '../store/snapshot/recover.js';
-import type { OpenedStorage } from '../store/storage/raft-storage.js';
-import { RefusedError } from './exit.js';
+import { type Clock, wallMsOf } from '../base/clock.ts';
+import { applyAll } from '../store/snapshot/recover.ts';
+import type { OpenedStorage } from '../store/storage/raft-storage.ts';
+import { RefusedError } from './exit.ts';
 
 /** Data below cluster level 4 has its time in this file of the store's directory. */
 const LAST_RUN_FILE = 'last-run';

@@ -1,9 +1,9 @@
-import { assert } from '../base/assert.js';
-import { systemClock } from '../base/clock.js';
-import { invalid, omitStackTraces, SeqError } from '../base/errors.js';
-import { systemRandom } from '../base/random.js';
-import { readTextFile } from '../base/text-file.js';
-import { onTracingFailure } from '../base/tracing.js';
+import { assert } from '../base/assert.ts';
+import { systemClock } from '../base/clock.ts';
+import { invalid, omitStackTraces, SeqError } from '../base/errors.ts';
+import { systemRandom } from '../base/random.ts';
+import { readTextFile } from '../base/text-file.ts';
+import { onTracingFailure } from '../base/tracing.ts';
 import {
   configError,
   examineConfig,
@@ -11,22 +11,22 @@ import {
   type AllocConfig,
   type NodeConfig,
   type StoreConfig,
-} from '../config/config.js';
-import { type ConfigWarning, unusableAddresses } from '../config/warnings.js';
-import { workerConfig } from '../config/workers.js';
-import { GRPC_TESTED, hasInternals, FALLBACK_LIMITATIONS } from '../rpc/server/grpc-internals.js';
-import { quietGrpc } from '../rpc/transport.js';
-import { type LogLevel, LogThreshold } from '../telemetry/log-level.js';
-import { createLog, RecentLog } from '../telemetry/log.js';
-import { dependencyFindings, requireDependencies } from './dependency-floors.js';
-import { collectWhenIdle } from './heap.js';
-import type { NodeLog } from './log-lines.js';
-import { isForwardedTo, localRoutesOf } from './own-address.js';
-import { type ProcessContext, type Running, runProcess, systemProcess } from './process.js';
-import { SAME_PRESS_MS } from './signals.js';
-import type { SingleNodeConfig } from './single-node.js';
-import { requireTls } from './tls-files.js';
-import { COMBINED_STOP_LIMIT_MS, STOP_LIMIT_MS, stopLimitsOf } from './stop-limits.js';
+} from '../config/config.ts';
+import { type ConfigWarning, unusableAddresses } from '../config/warnings.ts';
+import { workerConfig } from '../config/workers.ts';
+import { GRPC_TESTED, hasInternals, FALLBACK_LIMITATIONS } from '../rpc/server/grpc-internals.ts';
+import { quietGrpc } from '../rpc/transport.ts';
+import { type LogLevel, LogThreshold } from '../telemetry/log-level.ts';
+import { createLog, RecentLog } from '../telemetry/log.ts';
+import { dependencyFindings, requireDependencies } from './dependency-floors.ts';
+import { collectWhenIdle } from './heap.ts';
+import type { NodeLog } from './log-lines.ts';
+import { isForwardedTo, localRoutesOf } from './own-address.ts';
+import { type ProcessContext, type Running, runProcess, systemProcess } from './process.ts';
+import { SAME_PRESS_MS } from './signals.ts';
+import type { SingleNodeConfig } from './single-node.ts';
+import { requireTls } from './tls-files.ts';
+import { COMBINED_STOP_LIMIT_MS, STOP_LIMIT_MS, stopLimitsOf } from './stop-limits.ts';
 
 interface RunOptions {
   readonly logLevel: LogLevel;
@@ -64,10 +64,10 @@ export async function start(options: StartFlags): Promise<never> {
   // Import by role, so that an AllocSvr never loads the database and a store never loads the gateway.
   return run([loaded], options, async (context) => {
     if (isSupervisor(config))
-      return (await import('./workers.js')).serveWorkers(config, { ...options, config: file }, context);
-    if (config.role === 'alloc') return (await import('./alloc.js')).serveAlloc(config, context);
-    if (config.role === 'gateway') return (await import('./gateway.js')).serveGateway(config, context);
-    return (await import('./store.js')).serveStore(config, context);
+      return (await import('./workers.ts')).serveWorkers(config, { ...options, config: file }, context);
+    if (config.role === 'alloc') return (await import('./alloc.ts')).serveAlloc(config, context);
+    if (config.role === 'gateway') return (await import('./gateway.ts')).serveGateway(config, context);
+    return (await import('./store.ts')).serveStore(config, context);
   });
 }
 
@@ -75,7 +75,7 @@ export async function start(options: StartFlags): Promise<never> {
 export function serve(config: SingleNodeConfig, options: RunOptions): Promise<never> {
   requireDependencies();
   return run([{ config: config.store }, { config: config.alloc }], options, async (context) => {
-    return (await import('./single-node.js')).serveSingleNode(config, context);
+    return (await import('./single-node.ts')).serveSingleNode(config, context);
   });
 }
 
@@ -91,9 +91,9 @@ async function startCombined(options: StartFlags): Promise<never> {
     throw invalid(`${alloc.file}: workers cannot share a process with a store; remove the key, or start each alone`);
   return run([store, alloc], options, async (context, logOf) => {
     const [{ serveCombined }, { serveStore }, { serveAlloc }] = await Promise.all([
-      import('./combined.js'),
-      import('./store.js'),
-      import('./alloc.js'),
+      import('./combined.ts'),
+      import('./store.ts'),
+      import('./alloc.ts'),
     ]);
     const log = logOf(allocConfig);
     return serveCombined(
@@ -155,7 +155,7 @@ async function loadStartConfig(file: string, worker: number | undefined): Promis
   if (config === undefined) throw configError(problems);
   requireTls(config.tls);
   if (config.role === 'store') {
-    const { wasUsed } = await import('../store/storage/data-dir.js');
+    const { wasUsed } = await import('../store/storage/data-dir.ts');
     if (!(await wasUsed(config.dataDir))) {
       const unusable = await dropForwardedAddresses(unusableAddresses(warnings));
       if (unusable.length > 0) throw configError(unusable);

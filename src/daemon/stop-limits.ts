@@ -1,5 +1,5 @@
-import { formatDuration, parseDurationMs } from '../base/duration.js';
-import { SeqError } from '../base/errors.js';
+import { formatDuration, parseDurationMs } from '../base/duration.ts';
+import { SeqError } from '../base/errors.ts';
 
 /** How long a graceful stop may take by default before the process exits anyway. Even kill -9 loses no data. */
 export const STOP_LIMIT_MS = 25_000;

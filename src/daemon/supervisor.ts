@@ -9,15 +9,15 @@ import {
   statSync,
   truncateSync,
 } from 'node:fs';
-import { type Clock, sleep } from '../base/clock.js';
-import { messageOf, SeqError, ignoreSystemErrors } from '../base/errors.js';
-import type { Observer } from '../base/observer.js';
-import type { Random } from '../base/random.js';
-import { type Incarnation, parseIncarnation } from '../model/ids.js';
-import { EXIT } from './exit.js';
-import { DNS_CACHE_MS } from './dns-caches.js';
-import { INCARNATION_ENV, type ReadyMessage, type StopMessage, SUPERVISED_ENV } from './process.js';
-import { stopLimitsOf } from './stop-limits.js';
+import { type Clock, sleep } from '../base/clock.ts';
+import { messageOf, SeqError, ignoreSystemErrors } from '../base/errors.ts';
+import type { Observer } from '../base/observer.ts';
+import type { Random } from '../base/random.ts';
+import { type Incarnation, parseIncarnation } from '../model/ids.ts';
+import { EXIT } from './exit.ts';
+import { DNS_CACHE_MS } from './dns-caches.ts';
+import { INCARNATION_ENV, type ReadyMessage, type StopMessage, SUPERVISED_ENV } from './process.ts';
+import { stopLimitsOf } from './stop-limits.ts';
 
 /** How long a node may take from spawn to serving. */
 const READY_LIMIT_MS = 30_000 + DNS_CACHE_MS;

@@ -1,8 +1,8 @@
 import { open } from 'node:fs/promises';
 import { join } from 'node:path';
-import { type Clock, every } from '../base/clock.js';
-import { syncFile } from '../base/durable-file.js';
-import { hasCode } from '../base/errors.js';
+import { type Clock, every } from '../base/clock.ts';
+import { syncFile } from '../base/durable-file.ts';
+import { hasCode } from '../base/errors.ts';
 
 export const SYNC_PROBE_EVERY_MS = 5_000;
 /** It has no extension, so that nodemon and Jest ignore it if a developer keeps the data inside a project. */

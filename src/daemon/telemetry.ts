@@ -1,51 +1,51 @@
 import { hostname } from 'node:os';
-import type { AllocEvent } from '../alloc/events.js';
-import type { AllocServer } from '../alloc/server.js';
-import type { Takeover } from '../arbiter/port.js';
-import { SeqError } from '../base/errors.js';
-import type { Clock } from '../base/clock.js';
-import { observeAll, type Observer, observeTypes } from '../base/observer.js';
-import type { SeqClient } from '../client/client.js';
-import { ALARM_TEXT_MAX, consoleService, GatewayList } from '../console/gateways.js';
-import { Balancers } from '../gateway/balancers.js';
-import { type BudgetName, BUDGETS } from '../gateway/budget.js';
-import type { GatewayEvent, HttpGateway } from '../gateway/http/server.js';
-import type { ActiveAlarms } from '../model/alarms.js';
-import { storeFaultOf } from '../model/store-health.js';
-import { NO_CLUSTER } from '../model/no-cluster.js';
-import { alarmsToWire } from '../rpc/codec/model.js';
-import type { CallCounts, GatewayStatus, NodeVitals, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.js';
-import type { Handlers, Service } from '../rpc/server/service.js';
-import type { QuarantineServer } from '../store/api/quarantine-server.js';
-import type { StoreEvent } from '../store/events.js';
-import type { StoreServer } from '../store/server.js';
-import { addRequestMetrics, AllocMetrics, type AllocReading, requestsOf } from '../telemetry/alloc-metrics.js';
+import type { AllocEvent } from '../alloc/events.ts';
+import type { AllocServer } from '../alloc/server.ts';
+import type { Takeover } from '../arbiter/port.ts';
+import { SeqError } from '../base/errors.ts';
+import type { Clock } from '../base/clock.ts';
+import { observeAll, type Observer, observeTypes } from '../base/observer.ts';
+import type { SeqClient } from '../client/client.ts';
+import { ALARM_TEXT_MAX, consoleService, GatewayList } from '../console/gateways.ts';
+import { Balancers } from '../gateway/balancers.ts';
+import { type BudgetName, BUDGETS } from '../gateway/budget.ts';
+import type { GatewayEvent, HttpGateway } from '../gateway/http/server.ts';
+import type { ActiveAlarms } from '../model/alarms.ts';
+import { storeFaultOf } from '../model/store-health.ts';
+import { NO_CLUSTER } from '../model/no-cluster.ts';
+import { alarmsToWire } from '../rpc/codec/model.ts';
+import type { CallCounts, GatewayStatus, NodeVitals, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.ts';
+import type { Handlers, Service } from '../rpc/server/service.ts';
+import type { QuarantineServer } from '../store/api/quarantine-server.ts';
+import type { StoreEvent } from '../store/events.ts';
+import type { StoreServer } from '../store/server.ts';
+import { addRequestMetrics, AllocMetrics, type AllocReading, requestsOf } from '../telemetry/alloc-metrics.ts';
 import {
   addClientMetrics,
   addGatewayMetrics,
   addRedisMetrics,
   type RedisReading,
-} from '../telemetry/gateway-metrics.js';
-import { bit, Metrics } from '../telemetry/metrics.js';
+} from '../telemetry/gateway-metrics.ts';
+import { bit, Metrics } from '../telemetry/metrics.ts';
 import {
   addAlarmMetrics,
   addCallMetrics,
   addCertificateMetrics,
   addLimiterMetrics,
   addRoutingMetrics,
-} from '../telemetry/node-metrics.js';
+} from '../telemetry/node-metrics.ts';
 import {
   addDiskMetrics,
   addRaftMetrics,
   type RaftStats,
   StoreMetrics,
   type StoreReading,
-} from '../telemetry/store-metrics.js';
-import type { Telemetry } from './admin.js';
-import { QUARANTINED } from './exit.js';
-import { allocSample, storeSample } from './console-samples.js';
-import { allocPages, storePages } from './debug-pages.js';
-import type { NodeSecurity } from './security.js';
+} from '../telemetry/store-metrics.ts';
+import type { Telemetry } from './admin.ts';
+import { QUARANTINED } from './exit.ts';
+import { allocSample, storeSample } from './console-samples.ts';
+import { allocPages, storePages } from './debug-pages.ts';
+import type { NodeSecurity } from './security.ts';
 
 const NO_VITALS: NodeVitals = {
   certificateSecondsLeft: {},

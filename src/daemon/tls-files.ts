@@ -1,10 +1,10 @@
 import { createPrivateKey, X509Certificate } from 'node:crypto';
-import { type Clock, every, wallMsOf } from '../base/clock.js';
-import { messageOf, SeqError } from '../base/errors.js';
-import { decodeText, readSmallFile } from '../base/text-file.js';
-import type { TlsConfig, TlsFiles } from '../config/tls.js';
-import { principalOfAltNames, uriOf } from '../rpc/auth/access.js';
-import { type Lifetime, lifetimesIn } from '../rpc/auth/expiry.js';
+import { type Clock, every, wallMsOf } from '../base/clock.ts';
+import { messageOf, SeqError } from '../base/errors.ts';
+import { decodeText, readSmallFile } from '../base/text-file.ts';
+import type { TlsConfig, TlsFiles } from '../config/tls.ts';
+import { principalOfAltNames, uriOf } from '../rpc/auth/access.ts';
+import { type Lifetime, lifetimesIn } from '../rpc/auth/expiry.ts';
 import {
   chainsToRoot,
   invalidMaterial,
@@ -12,10 +12,10 @@ import {
   readCertificates,
   type TlsMaterial,
   usableMaterial,
-} from '../rpc/auth/tls-material.js';
-import { TlsIdentity } from '../rpc/auth/tls.js';
-import type { KnownCertificate } from './certificate-log.js';
-import type { ComponentLog } from './log-lines.js';
+} from '../rpc/auth/tls-material.ts';
+import { TlsIdentity } from '../rpc/auth/tls.ts';
+import type { KnownCertificate } from './certificate-log.ts';
+import type { ComponentLog } from './log-lines.ts';
 
 /** How often the files are checked for changes. Renewal tools replace certificates days before they expire. */
 export const RELOAD_EVERY_MS = 10_000;

@@ -1,13 +1,13 @@
 import { createHash, timingSafeEqual } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
-import { type Clock, every } from '../base/clock.js';
-import { hasCode, invalid, refusalOf, SeqError } from '../base/errors.js';
-import { readTextFile } from '../base/text-file.js';
-import { isName } from '../model/ids.js';
-import { nameOf, type Principal } from '../rpc/auth/access.js';
-import type { TokenLookup } from '../rpc/auth/authenticator.js';
-import type { TokenSummary } from '../rpc/gen/seqsvr/v1/admin.js';
-import type { ComponentLog } from './log-lines.js';
+import { type Clock, every } from '../base/clock.ts';
+import { hasCode, invalid, refusalOf, SeqError } from '../base/errors.ts';
+import { readTextFile } from '../base/text-file.ts';
+import { isName } from '../model/ids.ts';
+import { nameOf, type Principal } from '../rpc/auth/access.ts';
+import type { TokenLookup } from '../rpc/auth/authenticator.ts';
+import type { TokenSummary } from '../rpc/gen/seqsvr/v1/admin.ts';
+import type { ComponentLog } from './log-lines.ts';
 
 /** A lookup compares against every token to avoid a timing leak, so the number of tokens must be bounded. */
 export const TOKENS_MAX = 256;

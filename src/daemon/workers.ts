@@ -1,13 +1,13 @@
 import { fileURLToPath } from 'node:url';
-import type { SupervisorConfig } from '../config/config.js';
-import { workerConfig } from '../config/workers.js';
-import { StoreClient } from '../store/client/client.js';
-import type { LogLevel } from '../telemetry/log.js';
-import { ExitReporter, reportLogger } from './exit-reporter.js';
-import type { ProcessContext, Running } from './process.js';
-import { nodeSecurity, withSecurity } from './security.js';
-import { type ChildSpec, Supervisor } from './supervisor.js';
-import { STOP_LIMIT_MS } from './stop-limits.js';
+import type { SupervisorConfig } from '../config/config.ts';
+import { workerConfig } from '../config/workers.ts';
+import { StoreClient } from '../store/client/client.ts';
+import type { LogLevel } from '../telemetry/log.ts';
+import { ExitReporter, reportLogger } from './exit-reporter.ts';
+import type { ProcessContext, Running } from './process.ts';
+import { nodeSecurity, withSecurity } from './security.ts';
+import { type ChildSpec, Supervisor } from './supervisor.ts';
+import { STOP_LIMIT_MS } from './stop-limits.ts';
 
 /** The options of `seqsvr start` that the workers inherit. */
 interface InheritedOptions {

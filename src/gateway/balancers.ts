@@ -1,4 +1,4 @@
-import type { Clock } from '../base/clock.js';
+import type { Clock } from '../base/clock.ts';
 
 /** How long a report counts. The manual's HAProxy recipe repeats it every second. */
 export const REPORT_LASTS_MS = 3_000;

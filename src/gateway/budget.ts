@@ -1,10 +1,10 @@
-import { type CancelSignal, onAbort } from '../base/cancellation.js';
-import type { Clock } from '../base/clock.js';
-import { SeqError } from '../base/errors.js';
-import { RoomClaim } from '../base/room-claim.js';
-import { type Holder, Shares } from '../base/shares.js';
-import { REQUEST_BUDGET } from '../service/request-budget.js';
-import { callerLeftError } from './errors.js';
+import { type CancelSignal, onAbort } from '../base/cancellation.ts';
+import type { Clock } from '../base/clock.ts';
+import { SeqError } from '../base/errors.ts';
+import { RoomClaim } from '../base/room-claim.ts';
+import { type Holder, Shares } from '../base/shares.ts';
+import { REQUEST_BUDGET } from '../service/request-budget.ts';
+import { callerLeftError } from './errors.ts';
 
 /** The budgets that a gateway's callers share, by their label in metrics. */
 export const BUDGETS = {

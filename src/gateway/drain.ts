@@ -1,4 +1,4 @@
-import { type Clock, sleep } from '../base/clock.js';
+import { type Clock, sleep } from '../base/clock.ts';
 
 export interface DrainLimits {
   /** A draining gateway assumes that load balancers have noticed once it receives no call for this long. */

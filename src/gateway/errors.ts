@@ -1,4 +1,4 @@
-import { optional, SeqError } from '../base/errors.js';
+import { optional, SeqError } from '../base/errors.ts';
 
 /** Whatever else an error says about the node behind the gateway, the caller would take it to mean the gateway. */
 export function forCaller(error: SeqError): SeqError {

@@ -1,9 +1,9 @@
-import { type CancelSignal, Canceller } from '../base/cancellation.js';
-import { refusalOf, SeqError } from '../base/errors.js';
-import type { Target } from '../client/routing/table.js';
-import type { Outcome } from '../model/operation.js';
-import { endsPoll, type Follow, longPoll, type Poll } from '../service/long-poll.js';
-import type { Backend, GatewayCall } from './backend.js';
+import { type CancelSignal, Canceller } from '../base/cancellation.ts';
+import { refusalOf, SeqError } from '../base/errors.ts';
+import type { Target } from '../client/routing/table.ts';
+import type { Outcome } from '../model/operation.ts';
+import { endsPoll, type Follow, longPoll, type Poll } from '../service/long-poll.ts';
+import type { Backend, GatewayCall } from './backend.ts';
 
 type State = Outcome<'stable'>;
 

@@ -1,7 +1,7 @@
-import { SeqError } from '../base/errors.js';
-import type { StartObstacle } from '../rpc/server/service.js';
-import type { Backend } from './backend.js';
-import type { GatewayDrain } from './drain.js';
+import { SeqError } from '../base/errors.ts';
+import type { StartObstacle } from '../rpc/server/service.ts';
+import type { Backend } from './backend.ts';
+import type { GatewayDrain } from './drain.ts';
 
 /** The retry delay suggested while the node is starting. */
 const STARTING_RETRY_AFTER_MS = 200;

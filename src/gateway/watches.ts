@@ -1,17 +1,17 @@
-import type { Instant } from '../base/clock.js';
-import { SeqError } from '../base/errors.js';
-import { FairQueue } from '../base/scheduler.js';
-import type { Holder } from '../base/shares.js';
-import { type Timed, Timetable } from '../base/timetable.js';
-import type { UnderWay } from '../base/under-way.js';
-import type { Target } from '../client/routing/table.js';
-import { StableTracker, track, type TrackSource, withTracked } from '../client/reading/stable-tracker.js';
-import type { Subscriptions } from '../client/transport/watch.js';
-import { shortestMs } from '../model/lease.js';
-import type { Outcome, StabilityResult } from '../model/operation.js';
-import { recentAfter } from '../model/recent.js';
-import { Budget, type BudgetHost } from './budget.js';
-import { forCaller } from './errors.js';
+import type { Instant } from '../base/clock.ts';
+import { SeqError } from '../base/errors.ts';
+import { FairQueue } from '../base/scheduler.ts';
+import type { Holder } from '../base/shares.ts';
+import { type Timed, Timetable } from '../base/timetable.ts';
+import type { UnderWay } from '../base/under-way.ts';
+import type { Target } from '../client/routing/table.ts';
+import { StableTracker, track, type TrackSource, withTracked } from '../client/reading/stable-tracker.ts';
+import type { Subscriptions } from '../client/transport/watch.ts';
+import { shortestMs } from '../model/lease.ts';
+import type { Outcome, StabilityResult } from '../model/operation.ts';
+import { recentAfter } from '../model/recent.ts';
+import { Budget, type BudgetHost } from './budget.ts';
+import { forCaller } from './errors.ts';
 
 /** A watch outlives its last listener by this long, so that its reader's next long poll costs the owner nothing. */
 export const LINGER_MS = 5_000;

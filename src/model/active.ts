@@ -1,6 +1,6 @@
-import type { AllocId } from './ids.js';
-import type { Policy } from './policy.js';
-import type { RoutingTable } from './routing.js';
+import type { AllocId } from './ids.ts';
+import type { Policy } from './policy.ts';
+import type { RoutingTable } from './routing.ts';
 
 /**
  * Returns the active AllocSvrs, which callers should prefer while they are ready. These are all owners of sections,

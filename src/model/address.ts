@@ -1,4 +1,4 @@
-import { hasCode, messageOf, SeqError, show } from '../base/errors.js';
+import { hasCode, messageOf, SeqError, show } from '../base/errors.ts';
 
 /** The most nodes that a client or a gateway is configured to contact first. */
 export const ENDPOINTS_MAX = 64;

@@ -1,4 +1,4 @@
-import { SeqError, show } from '../base/errors.js';
+import { SeqError, show } from '../base/errors.ts';
 
 /**
  * Conditions on a node that need an operator's attention:

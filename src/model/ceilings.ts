@@ -1,4 +1,4 @@
-import type { Seq, Slot } from './ids.js';
+import type { Seq, Slot } from './ids.ts';
 
 /** The cluster level from which a key can have a ceiling of its own. */
 export const CEILINGS_LEVEL = 3;

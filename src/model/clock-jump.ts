@@ -1,4 +1,4 @@
-import type { Instant } from '../base/clock.js';
+import type { Instant } from '../base/clock.ts';
 
 /**
  * - `suspend`: the machine was suspended, which stops the monotonic clock.

@@ -1,4 +1,4 @@
-import { SeqError } from '../base/errors.js';
+import { SeqError } from '../base/errors.ts';
 
 /**
  * The newest cluster level that this release supports. The cluster level determines which formats may be written to the

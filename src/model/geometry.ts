@@ -1,6 +1,6 @@
-import { SeqError } from '../base/errors.js';
-import type { SectionId, Slot, Uid } from './ids.js';
-import { UID_MAX } from './ids.js';
+import { SeqError } from '../base/errors.ts';
+import type { SectionId, Slot, Uid } from './ids.ts';
+import { UID_MAX } from './ids.ts';
 
 /** The maximum sections per set. It bounds the routing table, the replicated state and the planner's work. */
 export const SECTIONS_MAX = 1_000_000;

@@ -1,5 +1,5 @@
-import type { RoutingTable } from './routing.js';
-import { NO_FOUNDING_ID, type SetEntry, type SetMap } from './sets.js';
+import type { RoutingTable } from './routing.ts';
+import { NO_FOUNDING_ID, type SetEntry, type SetMap } from './sets.ts';
 
 /**
  * One history of a cluster id. Stores that all start on empty directories found the cluster anew under the id of their

@@ -1,5 +1,5 @@
-import { assert } from '../base/assert.js';
-import { SeqError, show } from '../base/errors.js';
+import { assert } from '../base/assert.ts';
+import { SeqError, show } from '../base/errors.ts';
 
 declare const brand: unique symbol;
 type Brand<Base, Name extends string> = Base & { readonly [brand]: Name };

@@ -1,4 +1,4 @@
-import { formatAge } from '../base/duration.js';
+import { formatAge } from '../base/duration.ts';
 
 /** The least numbers that old data jumps for each second of its age, unless the config sets another rate. */
 export const DEFAULT_JUMP_RATE = 1_000;

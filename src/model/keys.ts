@@ -1,8 +1,8 @@
-import { assert } from '../base/assert.js';
-import { invalid, type SeqError, show } from '../base/errors.js';
-import type { Random } from '../base/random.js';
-import { type Geometry, sectionCountOf, uidCountOf, UIDS_PER_SECTION_MAX } from './geometry.js';
-import type { SectionId, Slot } from './ids.js';
+import { assert } from '../base/assert.ts';
+import { invalid, type SeqError, show } from '../base/errors.ts';
+import type { Random } from '../base/random.ts';
+import { type Geometry, sectionCountOf, uidCountOf, UIDS_PER_SECTION_MAX } from './geometry.ts';
+import type { SectionId, Slot } from './ids.ts';
 
 /** The maximum length of a key, in bytes of UTF-8. */
 export const KEY_BYTES_MAX = 512;

@@ -1,5 +1,5 @@
-import type { Instant } from '../base/clock.js';
-import { SeqError } from '../base/errors.js';
+import type { Instant } from '../base/clock.ts';
+import { SeqError } from '../base/errors.ts';
 
 /** The lease parameters. All nodes must agree on them, so they are committed in the Raft log. */
 export interface LeaseTerms {

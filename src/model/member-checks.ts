@@ -1,5 +1,5 @@
-import { SeqError } from '../base/errors.js';
-import type { StoreFault } from './store-health.js';
+import { SeqError } from '../base/errors.ts';
+import type { StoreFault } from './store-health.ts';
 
 /** The retry hint while a member is catching up. */
 const CATCH_UP_RETRY = { definite: true, retryAfterMs: 1_000 };

@@ -1,6 +1,6 @@
-import { invalid, SeqError } from '../base/errors.js';
-import { type Epoch, parseCount, parseFloor, type Seq, SEQ_MAX } from './ids.js';
-import type { RecentRange } from './recent.js';
+import { invalid, SeqError } from '../base/errors.ts';
+import { type Epoch, parseCount, parseFloor, type Seq, SEQ_MAX } from './ids.ts';
+import type { RecentRange } from './recent.ts';
 
 /** The most numbers that one `next` hands out. */
 export const RANGE_COUNT_MAX = 1_000_000;

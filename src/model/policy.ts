@@ -1,5 +1,5 @@
-import { invalid, show } from '../base/errors.js';
-import { type AllocId, parseAllocId } from './ids.js';
+import { invalid, show } from '../base/errors.ts';
+import { type AllocId, parseAllocId } from './ids.ts';
 
 /**
  * - `balanced`: every AllocSvr serves its share, as in the second design of WeChat's seqsvr.

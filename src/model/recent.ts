@@ -1,4 +1,4 @@
-import { type ErrorCode, SeqError } from '../base/errors.js';
+import { type ErrorCode, SeqError } from '../base/errors.ts';
 
 /** An answer has at most this many ranges of recent numbers. */
 export const RECENT_RANGES_MAX = 16;

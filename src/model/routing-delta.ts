@@ -1,9 +1,9 @@
-import { sectionCountOf } from './geometry.js';
-import type { AllocId, Epoch, SectionId } from './ids.js';
-import { isSameKeySlots } from './keys.js';
-import type { AllocEndpoint, RoutingTable, SectionRange, StoreEndpoint } from './routing.js';
-import { isSameWriteTerms } from './stable.js';
-import { isNewer, isSame, type Version } from './version.js';
+import { sectionCountOf } from './geometry.ts';
+import type { AllocId, Epoch, SectionId } from './ids.ts';
+import { isSameKeySlots } from './keys.ts';
+import type { AllocEndpoint, RoutingTable, SectionRange, StoreEndpoint } from './routing.ts';
+import { isSameWriteTerms } from './stable.ts';
+import { isNewer, isSame, type Version } from './version.ts';
 
 /** A range of sections whose owner or epoch changed. */
 export interface ChangedRange extends SectionRange {

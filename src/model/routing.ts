@@ -1,9 +1,9 @@
-import { assert } from '../base/assert.js';
-import { type Geometry, sectionCountOf } from './geometry.js';
-import type { AllocId, Epoch, SectionId } from './ids.js';
-import { type KeySlots, totalSectionCountOf } from './keys.js';
-import type { WriteTerms } from './stable.js';
-import type { Version } from './version.js';
+import { assert } from '../base/assert.ts';
+import { type Geometry, sectionCountOf } from './geometry.ts';
+import type { AllocId, Epoch, SectionId } from './ids.ts';
+import { type KeySlots, totalSectionCountOf } from './keys.ts';
+import type { WriteTerms } from './stable.ts';
+import type { Version } from './version.ts';
 
 /** An AllocSvr as listed in the routing table. */
 export interface AllocEndpoint {

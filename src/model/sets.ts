@@ -1,6 +1,6 @@
-import { invalid, show } from '../base/errors.js';
-import { isDialable } from './address.js';
-import { parseName, type Uid, UID_MAX } from './ids.js';
+import { invalid, show } from '../base/errors.ts';
+import { isDialable } from './address.ts';
+import { parseName, type Uid, UID_MAX } from './ids.ts';
 
 /** One entry of the set map. A set is a uid range with its own StoreSvrs and AllocSvrs; sets share nothing. */
 export interface SetEntry {

@@ -1,5 +1,5 @@
-import { SeqError } from '../base/errors.js';
-import { DEFAULT_LEASE_TERMS, waitMsOf } from './lease.js';
+import { SeqError } from '../base/errors.ts';
+import { DEFAULT_LEASE_TERMS, waitMsOf } from './lease.ts';
 
 /** The write timeout of a set that has committed none. */
 export const DEFAULT_WRITE_TIMEOUT_MS = 10_000;

@@ -1,4 +1,4 @@
-import { formatAge } from '../base/duration.js';
+import { formatAge } from '../base/duration.ts';
 
 /** A write needs at most four syncs, so a disk that takes the tolerated 1 s for each stays below this limit. */
 export const DISK_WAIT_MAX_MS = 5_000;

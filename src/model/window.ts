@@ -1,5 +1,5 @@
-import type { OwnCeiling } from './ceilings.js';
-import type { AllocId, Epoch, SectionId, Seq } from './ids.js';
+import type { OwnCeiling } from './ceilings.ts';
+import type { AllocId, Epoch, SectionId, Seq } from './ids.ts';
 
 /** The most that one raise may add to a maxSeq, so that a faulty request cannot exhaust the number space. */
 export const RAISE_DELTA_MAX = 2n ** 40n;

@@ -1,6 +1,6 @@
-import { assert, unreachable } from '../base/assert.js';
-import { type InflightLimits, Progress } from './progress.js';
-import type { ConfState, Index, NodeId } from './types.js';
+import { assert, unreachable } from '../base/assert.ts';
+import { type InflightLimits, Progress } from './progress.ts';
+import type { ConfState, Index, NodeId } from './types.ts';
 
 /** An `update` changes nothing in Raft. It only carries a context with new member details for the state machine. */
 export type ConfChangeType = 'addVoter' | 'addLearner' | 'remove' | 'update';

@@ -1,6 +1,6 @@
-import { assert } from '../base/assert.js';
-import type { ConfChange } from './conf-change.js';
-import { campaign } from './election.js';
+import { assert } from '../base/assert.ts';
+import type { ConfChange } from './conf-change.ts';
+import { campaign } from './election.ts';
 import {
   applyConfChange,
   broadcastHeartbeat,
@@ -8,16 +8,16 @@ import {
   proposeConfChange,
   readIndex,
   transferLeader,
-} from './leader.js';
-import type { Message } from './message.js';
-import { jointVoteResult } from './quorum.js';
-import type { AppendAck, Proposed, Stepped } from './ready.js';
-import { RaftState } from './state.js';
-import { step } from './step.js';
-import type { ConfState, Entry, NodeId, Proposal } from './types.js';
+} from './leader.ts';
+import type { Message } from './message.ts';
+import { jointVoteResult } from './quorum.ts';
+import type { AppendAck, Proposed, Stepped } from './ready.ts';
+import { RaftState } from './state.ts';
+import { step } from './step.ts';
+import type { ConfState, Entry, NodeId, Proposal } from './types.ts';
 
-export type { AppendAck, AppendWork, Proposed, Ready, SoftState, Stepped } from './ready.js';
-export type { RaftOptions } from './state.js';
+export type { AppendAck, AppendWork, Proposed, Ready, SoftState, Stepped } from './ready.ts';
+export type { RaftOptions } from './state.ts';
 
 /**
  * Raft (Ongaro & Ousterhout 2014) with PreVote, CheckQuorum, joint consensus, learners, leadership transfer and

@@ -1,7 +1,7 @@
-import { appendOwn, broadcastAppend } from './leader.js';
-import type { MessageOf } from './message.js';
-import { jointIds, jointVoteResult } from './quorum.js';
-import type { RaftState } from './state.js';
+import { appendOwn, broadcastAppend } from './leader.ts';
+import type { MessageOf } from './message.ts';
+import { jointIds, jointVoteResult } from './quorum.ts';
+import type { RaftState } from './state.ts';
 
 /** A `transfer` round is an election that the leader requested, so voters ignore the leader's lease. */
 type Round = 'preVote' | 'vote' | 'transfer';

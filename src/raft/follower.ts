@@ -1,8 +1,8 @@
-import { isValidConf, trackedFrom } from './conf-change.js';
-import { campaign } from './election.js';
-import type { Append, MessageOf } from './message.js';
-import type { RaftState } from './state.js';
-import type { Index, NodeId, Snapshot } from './types.js';
+import { isValidConf, trackedFrom } from './conf-change.ts';
+import { campaign } from './election.ts';
+import type { Append, MessageOf } from './message.ts';
+import type { RaftState } from './state.ts';
+import type { Index, NodeId, Snapshot } from './types.ts';
 
 /** Appends entries from the current leader (Raft 5.3). */
 export function onAppend(raft: RaftState, message: MessageOf<'append'>): void {

@@ -1,11 +1,11 @@
-import { assert } from '../base/assert.js';
-import { applyChange, type ConfChange, decodeConfChange } from './conf-change.js';
-import type { MessageOf } from './message.js';
-import { jointCommittedIndex } from './quorum.js';
-import type { PendingRead, ReadRequest } from './read-queue.js';
-import type { Proposed } from './ready.js';
-import type { RaftState } from './state.js';
-import { type ConfState, type Index, type NodeId, payloadSize, type Proposal } from './types.js';
+import { assert } from '../base/assert.ts';
+import { applyChange, type ConfChange, decodeConfChange } from './conf-change.ts';
+import type { MessageOf } from './message.ts';
+import { jointCommittedIndex } from './quorum.ts';
+import type { PendingRead, ReadRequest } from './read-queue.ts';
+import type { Proposed } from './ready.ts';
+import type { RaftState } from './state.ts';
+import { type ConfState, type Index, type NodeId, payloadSize, type Proposal } from './types.ts';
 
 /** Maximum pending reads on a leader, including forwarded ones. Further reads are dropped and must be retried. */
 const WAITING_READS_MAX = 10_000;

@@ -1,4 +1,4 @@
-import { assert } from '../base/assert.js';
+import { assert } from '../base/assert.ts';
 import {
   type Entry,
   type EntryId,
@@ -8,7 +8,7 @@ import {
   type Snapshot,
   type Term,
   totalSize,
-} from './types.js';
+} from './types.ts';
 
 /** Synchronous access to the part of the log that is on disk. The driver's storage implements it. */
 export interface LogReader {

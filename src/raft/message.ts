@@ -1,4 +1,4 @@
-import type { Entry, Index, NodeId, Proposal, Snapshot, Term } from './types.js';
+import type { Entry, Index, NodeId, Proposal, Snapshot, Term } from './types.ts';
 
 /** The header of a message. A pre-vote carries the term it would start. Forwarded proposals and reads carry term 0. */
 export interface Envelope {

@@ -1,5 +1,5 @@
-import type { Random } from '../base/random.js';
-import type { NodeId } from './types.js';
+import type { Random } from '../base/random.ts';
+import type { NodeId } from './types.ts';
 
 /** Options that have no default. */
 export interface RequiredOptions {

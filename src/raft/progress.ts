@@ -1,5 +1,5 @@
-import { assert } from '../base/assert.js';
-import type { Index } from './types.js';
+import { assert } from '../base/assert.ts';
+import type { Index } from './types.ts';
 
 export interface InflightLimits {
   /** Maximum appends in flight to one follower. */

@@ -1,4 +1,4 @@
-import type { Index, NodeId } from './types.js';
+import type { Index, NodeId } from './types.ts';
 
 export type VoteResult = 'won' | 'lost' | 'pending';
 

@@ -1,5 +1,5 @@
-import { jointCommittedIndex, type JointVoters } from './quorum.js';
-import type { Index, NodeId } from './types.js';
+import { jointCommittedIndex, type JointVoters } from './quorum.ts';
+import type { Index, NodeId } from './types.ts';
 
 /** A confirmed read. The caller may read the state once `index` is applied. */
 export interface ReadState {

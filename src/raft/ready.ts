@@ -1,7 +1,7 @@
-import type { RaftLog } from './log.js';
-import type { Message } from './message.js';
-import type { ReadState } from './read-queue.js';
-import type { Entry, EntryId, HardState, Index, NodeId, RaftRole, Snapshot, Term } from './types.js';
+import type { RaftLog } from './log.ts';
+import type { Message } from './message.ts';
+import type { ReadState } from './read-queue.ts';
+import type { Entry, EntryId, HardState, Index, NodeId, RaftRole, Snapshot, Term } from './types.ts';
 
 /** Volatile state, which is not persisted. */
 export interface SoftState {

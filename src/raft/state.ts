@@ -1,13 +1,13 @@
-import { assert } from '../base/assert.js';
-import { type ConfChangeStep, type Tracked, trackedFrom } from './conf-change.js';
-import { type LogReader, RaftLog } from './log.js';
-import type { Body, Message } from './message.js';
-import { DEFAULT_MODES, type RaftModes, type RequiredOptions } from './options.js';
-import { Progress } from './progress.js';
-import type { JointVoters } from './quorum.js';
-import { ReadQueue, type ReadRequest, type ReadState } from './read-queue.js';
-import { Outbox, type Ready, type VisibleState } from './ready.js';
-import type { ConfState, HardState, Index, NodeId, RaftRole, Snapshot, Term } from './types.js';
+import { assert } from '../base/assert.ts';
+import { type ConfChangeStep, type Tracked, trackedFrom } from './conf-change.ts';
+import { type LogReader, RaftLog } from './log.ts';
+import type { Body, Message } from './message.ts';
+import { DEFAULT_MODES, type RaftModes, type RequiredOptions } from './options.ts';
+import { Progress } from './progress.ts';
+import type { JointVoters } from './quorum.ts';
+import { ReadQueue, type ReadRequest, type ReadState } from './read-queue.ts';
+import { Outbox, type Ready, type VisibleState } from './ready.ts';
+import type { ConfState, HardState, Index, NodeId, RaftRole, Snapshot, Term } from './types.ts';
 
 export type RaftOptions = RequiredOptions & Partial<RaftModes> & Hooks;
 

@@ -1,10 +1,10 @@
-import { assert, unreachable } from '../base/assert.js';
-import { onVote, onVoteReply } from './election.js';
-import { onAppend, onHeartbeat, onReadIndexReply, onSnapshot, onTimeoutNow } from './follower.js';
-import { onAppendReply, onHeartbeatReply, propose, readIndex, transferLeader } from './leader.js';
-import { isReply, type Message } from './message.js';
-import type { Stepped } from './ready.js';
-import type { RaftState } from './state.js';
+import { assert, unreachable } from '../base/assert.ts';
+import { onVote, onVoteReply } from './election.ts';
+import { onAppend, onHeartbeat, onReadIndexReply, onSnapshot, onTimeoutNow } from './follower.ts';
+import { onAppendReply, onHeartbeatReply, propose, readIndex, transferLeader } from './leader.ts';
+import { isReply, type Message } from './message.ts';
+import type { Stepped } from './ready.ts';
+import type { RaftState } from './state.ts';
 
 /** Applies the term rules (Raft 5.1), which may reject or drop the message, and then dispatches it by type. */
 export function step(raft: RaftState, message: Message): Stepped {

@@ -1,4 +1,4 @@
-import type { ConnectionFault } from '../base/errors.js';
+import type { ConnectionFault } from '../base/errors.ts';
 
 /** How Node, OpenSSL and grpc-js describe each fault. A mismatch of TLS comes first, because waiting cannot fix it. */
 const DESCRIPTIONS: readonly (readonly [ConnectionFault, RegExp])[] = [

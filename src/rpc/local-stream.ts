@@ -1,5 +1,5 @@
 import { EventEmitter } from 'node:events';
-import { inMicrotask } from '../base/clock.js';
+import { inMicrotask } from '../base/clock.ts';
 
 /** With this many undelivered messages, write() tells the sender to wait for 'drain'. */
 export const UNDELIVERED_MAX = 8;

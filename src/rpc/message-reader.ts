@@ -1,4 +1,4 @@
-import { assert } from '../base/assert.js';
+import { assert } from '../base/assert.ts';
 
 /** Maximum bytes of incomplete messages per server, unless LARGEST_AT_ONCE requires more. */
 export const RECEIVE_BUDGET_BYTES = 32 * 1024 * 1024;

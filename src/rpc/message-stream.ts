@@ -1,10 +1,10 @@
 import type { EventEmitter } from 'node:events';
 import type { Http2Stream } from 'node:http2';
 import { type ClientDuplexStream, Metadata, type ServerDuplexStream, status } from '@grpc/grpc-js';
-import { messageOf, SeqError } from '../base/errors.js';
-import { RESPONSE_BYTES_MAX } from './limits.js';
-import { MessageReader, PREFIX_BYTES, ReceiveBudget, writeMessage } from './message-reader.js';
-import { type ClientAttempt, attemptOf } from './server/grpc-internals.js';
+import { messageOf, SeqError } from '../base/errors.ts';
+import { RESPONSE_BYTES_MAX } from './limits.ts';
+import { MessageReader, PREFIX_BYTES, ReceiveBudget, writeMessage } from './message-reader.ts';
+import { type ClientAttempt, attemptOf } from './server/grpc-internals.ts';
 
 /**
  * The messages of a long-lived bidirectional call bypass grpc-js, which spends several promises, ticks and copies on

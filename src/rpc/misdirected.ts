@@ -1,6 +1,6 @@
 import type { Metadata } from '@grpc/grpc-js';
-import { optional, SeqError } from '../base/errors.js';
-import { type ClusterIdentity, type Founding, foundingMismatch, isSameCluster } from '../model/identity.js';
+import { optional, SeqError } from '../base/errors.ts';
+import { type ClusterIdentity, type Founding, foundingMismatch, isSameCluster } from '../model/identity.ts';
 
 /**
  * These headers name the target of a call. Any other node rejects the call; a release ignores those that it predates.

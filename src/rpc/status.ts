@@ -1,9 +1,9 @@
 import { Metadata, type ServiceError, status } from '@grpc/grpc-js';
-import { type ErrorCode, ERRORS, type Misdirection, optional, SeqError } from '../base/errors.js';
-import type { Version } from '../model/version.js';
-import { versionFromWire, versionToWire } from './codec/model.js';
-import { classifyConnectionError } from './connection-fault.js';
-import { ErrorDetail } from './gen/seqsvr/v1/common.js';
+import { type ErrorCode, ERRORS, type Misdirection, optional, SeqError } from '../base/errors.ts';
+import type { Version } from '../model/version.ts';
+import { versionFromWire, versionToWire } from './codec/model.ts';
+import { classifyConnectionError } from './connection-fault.ts';
+import { ErrorDetail } from './gen/seqsvr/v1/common.ts';
 
 /** Carries an ErrorDetail. A status without it came from gRPC itself, which cannot know whether the server acted. */
 const DETAIL_TRAILER = 'seqsvr-error-bin';

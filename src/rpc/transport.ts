@@ -1,14 +1,14 @@
 import { logVerbosity, setLogVerbosity } from '@grpc/grpc-js';
-import { assert } from '../base/assert.js';
-import { Canceller, onAbort } from '../base/cancellation.js';
-import { sleep } from '../base/clock.js';
-import { SeqError } from '../base/errors.js';
-import type { Observer } from '../base/observer.js';
-import type { AuditEvent } from './auth/audit.js';
-import { type Channel, type DialOptions, type DialSecurity, GrpcChannel } from './client/channel.js';
-import { processHosts } from './client/host-cache.js';
-import { acceptsConnection } from './client/tcp-probe.js';
-import { GrpcServer, type RpcServer, type ServeOptions, type ServerSecurity } from './server/server.js';
+import { assert } from '../base/assert.ts';
+import { Canceller, onAbort } from '../base/cancellation.ts';
+import { sleep } from '../base/clock.ts';
+import { SeqError } from '../base/errors.ts';
+import type { Observer } from '../base/observer.ts';
+import type { AuditEvent } from './auth/audit.ts';
+import { type Channel, type DialOptions, type DialSecurity, GrpcChannel } from './client/channel.ts';
+import { processHosts } from './client/host-cache.ts';
+import { acceptsConnection } from './client/tcp-probe.ts';
+import { GrpcServer, type RpcServer, type ServeOptions, type ServerSecurity } from './server/server.ts';
 
 /**
  * Carries all calls and streams between processes. Production uses gRPC. The simulator supplies its own network and

@@ -1,13 +1,13 @@
-import { type CallSource, describeCaller } from '../base/caller.js';
-import { type Clock, sleep } from '../base/clock.js';
-import { invalid, SeqError } from '../base/errors.js';
-import { KEY_BYTES_MAX } from '../model/keys.js';
-import { costOf, type OperationType } from '../model/operation.js';
-import type { OpsFrame } from '../rpc/codec/exchange.js';
-import type { SampledCaller, SampledCounter } from '../rpc/gen/seqsvr/v1/inspect.js';
-import { operationAt } from './codec.js';
-import { BusiestTallies } from './busiest-tallies.js';
-import { countersOf, type SeqCall } from './handlers.js';
+import { type CallSource, describeCaller } from '../base/caller.ts';
+import { type Clock, sleep } from '../base/clock.ts';
+import { invalid, SeqError } from '../base/errors.ts';
+import { KEY_BYTES_MAX } from '../model/keys.ts';
+import { costOf, type OperationType } from '../model/operation.ts';
+import type { OpsFrame } from '../rpc/codec/exchange.ts';
+import type { SampledCaller, SampledCounter } from '../rpc/gen/seqsvr/v1/inspect.ts';
+import { operationAt } from './codec.ts';
+import { BusiestTallies } from './busiest-tallies.ts';
+import { countersOf, type SeqCall } from './handlers.ts';
 
 /** The longest sample. This limit and the next are documented in inspect.proto. */
 export const SAMPLE_MAX_MS = 60_000;

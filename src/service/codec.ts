@@ -1,6 +1,6 @@
-import { unreachable } from '../base/assert.js';
-import { bytesOf } from '../base/byte-text.js';
-import { refusalOf, SeqError } from '../base/errors.js';
+import { unreachable } from '../base/assert.ts';
+import { bytesOf } from '../base/byte-text.ts';
+import { refusalOf, SeqError } from '../base/errors.ts';
 import {
   BATCH_ITEMS_MAX,
   checked,
@@ -11,11 +11,11 @@ import {
   type Outcome,
   type Result,
   STABLE_WAIT_MAX_MS,
-} from '../model/operation.js';
-import { type Version } from '../model/version.js';
-import { exchangeCall, OP_KIND, type OpsFrame } from '../rpc/codec/exchange.js';
-import { callerVersionFromWire } from '../rpc/codec/model.js';
-import { asIs } from '../rpc/codec/protobuf.js';
+} from '../model/operation.ts';
+import { type Version } from '../model/version.ts';
+import { exchangeCall, OP_KIND, type OpsFrame } from '../rpc/codec/exchange.ts';
+import { callerVersionFromWire } from '../rpc/codec/model.ts';
+import { asIs } from '../rpc/codec/protobuf.ts';
 import {
   encodeBatch,
   nextManyCall,
@@ -23,12 +23,12 @@ import {
   withExactText,
   withLateDecoding,
   withRoutingTable,
-} from '../rpc/codec/seq-service.js';
-import type * as common from '../rpc/gen/seqsvr/v1/common.js';
-import { recentToWire } from '../rpc/codec/stability.js';
-import * as wire from '../rpc/gen/seqsvr/v1/seq.js';
-import { UIDS_PER_REQUEST_MAX } from '../rpc/limits.js';
-import { errorToDetail } from '../rpc/status.js';
+} from '../rpc/codec/seq-service.ts';
+import type * as common from '../rpc/gen/seqsvr/v1/common.ts';
+import { recentToWire } from '../rpc/codec/stability.ts';
+import * as wire from '../rpc/gen/seqsvr/v1/seq.ts';
+import { UIDS_PER_REQUEST_MAX } from '../rpc/limits.ts';
+import { errorToDetail } from '../rpc/status.ts';
 
 /** Translates between the messages of SeqService and operations, for every server that offers it. */
 

@@ -1,4 +1,4 @@
-import { SeqError } from '../base/errors.js';
+import { SeqError } from '../base/errors.ts';
 import {
   type Cost,
   costOf,
@@ -10,12 +10,12 @@ import {
   type OperationType,
   type Outcome,
   type Result,
-} from '../model/operation.js';
-import type { Version } from '../model/version.js';
-import type { OpsServerStream } from '../rpc/codec/exchange.js';
-import { callerVersionFromWire } from '../rpc/codec/model.js';
-import { encodeBatch, type WatchServerStream } from '../rpc/codec/seq-service.js';
-import type { CallContext, Handlers, Service } from '../rpc/server/service.js';
+} from '../model/operation.ts';
+import type { Version } from '../model/version.ts';
+import type { OpsServerStream } from '../rpc/codec/exchange.ts';
+import { callerVersionFromWire } from '../rpc/codec/model.ts';
+import { encodeBatch, type WatchServerStream } from '../rpc/codec/seq-service.ts';
+import type { CallContext, Handlers, Service } from '../rpc/server/service.ts';
 import {
   type NextBatchRequest,
   decodeBatch,
@@ -32,8 +32,8 @@ import {
   type RoutingUpdate,
   SEQ_SERVICE,
   type UnaryRequest,
-} from './codec.js';
-import type { RequestBudget } from './request-budget.js';
+} from './codec.ts';
+import type { RequestBudget } from './request-budget.ts';
 
 /** The memory of a decoded item of a batch, apart from its text. */
 const ITEM_BYTES = 32;

@@ -1,6 +1,6 @@
-import { invalid } from '../base/errors.js';
-import { parseUid, type Uid } from '../model/ids.js';
-import { parseKey } from '../model/keys.js';
+import { invalid } from '../base/errors.ts';
+import { parseUid, type Uid } from '../model/ids.ts';
+import { parseKey } from '../model/keys.ts';
 import {
   type ExplainCounterRequest,
   type ExplainCounterResponse,
@@ -8,9 +8,9 @@ import {
   InspectServiceService,
   type SampleCallsRequest,
   type SampleCallsResponse,
-} from '../rpc/gen/seqsvr/v1/inspect.js';
-import type { CallContext, Handlers, Service } from '../rpc/server/service.js';
-import type { CallSampler } from './call-sampler.js';
+} from '../rpc/gen/seqsvr/v1/inspect.ts';
+import type { CallContext, Handlers, Service } from '../rpc/server/service.ts';
+import type { CallSampler } from './call-sampler.ts';
 
 /** See ExplainCounterRequest. */
 export interface ExplainRequest {

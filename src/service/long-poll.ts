@@ -1,7 +1,7 @@
-import { type CancelSignal, onAbort } from '../base/cancellation.js';
-import type { Clock } from '../base/clock.js';
-import { SeqError } from '../base/errors.js';
-import type { Operation, OperationOf, Outcome } from '../model/operation.js';
+import { type CancelSignal, onAbort } from '../base/cancellation.ts';
+import type { Clock } from '../base/clock.ts';
+import { SeqError } from '../base/errors.ts';
+import type { Operation, OperationOf, Outcome } from '../model/operation.ts';
 
 /** One counter of a long poll. */
 export type Poll<Counter> = OperationOf<'stable', Counter>;

@@ -1,9 +1,9 @@
-import { unreachable } from '../base/assert.js';
-import { type ErrorCode, ERRORS, SeqError } from '../base/errors.js';
-import { highOf, lowOf } from '../base/uint64.js';
-import type { Outcome, Result, StabilityResult } from '../model/operation.js';
-import { RECENT_RANGES_MAX } from '../model/recent.js';
-import type { Version } from '../model/version.js';
+import { unreachable } from '../base/assert.ts';
+import { type ErrorCode, ERRORS, SeqError } from '../base/errors.ts';
+import { highOf, lowOf } from '../base/uint64.ts';
+import type { Outcome, Result, StabilityResult } from '../model/operation.ts';
+import { RECENT_RANGES_MAX } from '../model/recent.ts';
+import type { Version } from '../model/version.ts';
 import {
   encodeOpsReply,
   MESSAGE_SCRATCH,
@@ -11,11 +11,11 @@ import {
   RECENT_VALUES,
   RESULT_KIND,
   type ResultDetails,
-} from '../rpc/codec/exchange.js';
-import { ColumnBuffer } from '../rpc/codec/protobuf.js';
-import { OPS_PER_FRAME_MAX } from '../rpc/limits.js';
-import { errorToDetail } from '../rpc/status.js';
-import { NO_ROUTING_UPDATE, type RoutingUpdate } from './codec.js';
+} from '../rpc/codec/exchange.ts';
+import { ColumnBuffer } from '../rpc/codec/protobuf.ts';
+import { OPS_PER_FRAME_MAX } from '../rpc/limits.ts';
+import { errorToDetail } from '../rpc/status.ts';
+import { NO_ROUTING_UPDATE, type RoutingUpdate } from './codec.ts';
 
 const TWO_32 = 2 ** 32;
 const NO_FAILURES = Object.fromEntries(Object.keys(ERRORS).map((code) => [code, 0])) as Record<ErrorCode, number>;

@@ -1,5 +1,5 @@
-import { SeqError } from '../base/errors.js';
-import { type Holder, Shares } from '../base/shares.js';
+import { SeqError } from '../base/errors.ts';
+import { type Holder, Shares } from '../base/shares.ts';
 
 /** The bytes of all frames and batches that a node has read and not yet answered. */
 export const REQUEST_BUDGET_BYTES = 64 * 1024 * 1024;

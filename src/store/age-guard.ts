@@ -1,13 +1,13 @@
-import type { Clock, Instant } from '../base/clock.js';
-import { formatAge } from '../base/duration.js';
-import { invalid, refusalOf, SeqError } from '../base/errors.js';
-import type { Observer } from '../base/observer.js';
-import { JUMP_ADVICE } from '../model/jump.js';
-import type { Term } from '../raft/types.js';
-import type { StoreEvent } from './events.js';
-import type { Command } from './state/command.js';
-import { AGE_MAX_MS, type DataAge, jumpFor, jumpRateOf, passesInt32, YOUNG_MAX_MS } from './state/data-age.js';
-import { clusterOf, type StoreState } from './state/state.js';
+import type { Clock, Instant } from '../base/clock.ts';
+import { formatAge } from '../base/duration.ts';
+import { invalid, refusalOf, SeqError } from '../base/errors.ts';
+import type { Observer } from '../base/observer.ts';
+import { JUMP_ADVICE } from '../model/jump.ts';
+import type { Term } from '../raft/types.ts';
+import type { StoreEvent } from './events.ts';
+import type { Command } from './state/command.ts';
+import { AGE_MAX_MS, type DataAge, jumpFor, jumpRateOf, passesInt32, YOUNG_MAX_MS } from './state/data-age.ts';
+import { clusterOf, type StoreState } from './state/state.ts';
 
 /** How often a serving leader commits its wall time. With two minutes of downtime, the data is still young. */
 export const RECORD_TIME_EVERY_MS = 25_000;

@@ -1,6 +1,6 @@
-import type { AllocId, Incarnation, SectionId } from '../model/ids.js';
-import type { ProbeReport, RenewalOrders } from '../model/probes.js';
-import type { RenewalLoad } from './client/types.js';
+import type { AllocId, Incarnation, SectionId } from '../model/ids.ts';
+import type { ProbeReport, RenewalOrders } from '../model/probes.ts';
+import type { RenewalLoad } from './client/types.ts';
 
 /** Sections that would move. */
 export interface PlannedMove {

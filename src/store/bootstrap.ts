@@ -1,18 +1,18 @@
-import type { Clock } from '../base/clock.js';
-import { invalid, optional, SeqError } from '../base/errors.js';
-import type { Observer } from '../base/observer.js';
-import { type Geometry, isSameGeometry, showGeometry } from '../model/geometry.js';
-import type { KeySlots } from '../model/keys.js';
-import { checkElection, type LeaseTerms } from '../model/lease.js';
-import { DEFAULT_POLICY, parsePolicy } from '../model/policy.js';
-import { writeTimeoutMsOf } from '../model/stable.js';
-import type { ConfState } from '../raft/types.js';
-import type { StoreEvent } from './events.js';
-import type { Command, Member } from './state/command.js';
-import { AUDIT_MAX, type StoreState } from './state/state.js';
-import type { ApplyResult } from './state/state-machine.js';
-import { type Identity, isJoiningMember } from './storage/data-dir.js';
-import { CorruptionError } from './storage/errors.js';
+import type { Clock } from '../base/clock.ts';
+import { invalid, optional, SeqError } from '../base/errors.ts';
+import type { Observer } from '../base/observer.ts';
+import { type Geometry, isSameGeometry, showGeometry } from '../model/geometry.ts';
+import type { KeySlots } from '../model/keys.ts';
+import { checkElection, type LeaseTerms } from '../model/lease.ts';
+import { DEFAULT_POLICY, parsePolicy } from '../model/policy.ts';
+import { writeTimeoutMsOf } from '../model/stable.ts';
+import type { ConfState } from '../raft/types.ts';
+import type { StoreEvent } from './events.ts';
+import type { Command, Member } from './state/command.ts';
+import { AUDIT_MAX, type StoreState } from './state/state.ts';
+import type { ApplyResult } from './state/state-machine.ts';
+import { type Identity, isJoiningMember } from './storage/data-dir.ts';
+import { CorruptionError } from './storage/errors.ts';
 
 /** A member as listed in the configuration. The uuid of its data directory arrives with its hello. */
 export type ConfiguredMember = Omit<Member, 'nodeUuid'>;

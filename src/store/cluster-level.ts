@@ -1,16 +1,16 @@
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import type { Clock } from '../base/clock.js';
-import { writeFileDurably } from '../base/durable-file.js';
-import { hasCode, messageOf, SeqError } from '../base/errors.js';
-import type { Observer } from '../base/observer.js';
-import { AGE_LEVEL, OLDEST_LEVEL, outdatedNodeError } from '../model/cluster-level.js';
-import type { AllocId, Incarnation } from '../model/ids.js';
-import type { StoreEvent } from './events.js';
-import type { Command } from './state/command.js';
-import type { AgeOrigin } from './state/data-age.js';
-import type { ApplyResult } from './state/result.js';
-import { refusalError } from './state/result.js';
+import type { Clock } from '../base/clock.ts';
+import { writeFileDurably } from '../base/durable-file.ts';
+import { hasCode, messageOf, SeqError } from '../base/errors.ts';
+import type { Observer } from '../base/observer.ts';
+import { AGE_LEVEL, OLDEST_LEVEL, outdatedNodeError } from '../model/cluster-level.ts';
+import type { AllocId, Incarnation } from '../model/ids.ts';
+import type { StoreEvent } from './events.ts';
+import type { Command } from './state/command.ts';
+import type { AgeOrigin } from './state/data-age.ts';
+import type { ApplyResult } from './state/result.ts';
+import { refusalError } from './state/result.ts';
 
 /** The cluster level rises automatically after this much running time without an older node. */
 export const RISES_AFTER_MS = 24 * 3_600_000;

@@ -1,4 +1,4 @@
-import type { RaftEvent } from '../raft/driver/ports.js';
+import type { RaftEvent } from '../raft/driver/ports.ts';
 
 /** The events of a StoreSvr. The log, the metrics and the checkers all consume them. */
 export type StoreEvent =

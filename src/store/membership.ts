@@ -1,15 +1,15 @@
-import type { Clock } from '../base/clock.js';
-import { SeqError } from '../base/errors.js';
-import { memberNamed, requirePromotable, requireRemovable } from '../model/member-checks.js';
-import { REPLICATION_WAIT_MAX_MS, type StoreFault, storeFaultOf } from '../model/store-health.js';
-import type { ConfChange } from '../raft/conf-change.js';
-import type { RaftCore } from '../raft/core.js';
-import type { NodeId } from '../raft/types.js';
-import type { Command } from './state/command.js';
-import { confChangeOf, type MembershipChange, refuseMembershipChange } from './state/membership-change.js';
-import type { Refusal, ApplyResult } from './state/state-machine.js';
-import type { MemberEntry, StoreState } from './state/state.js';
-import { refusalError } from './state/result.js';
+import type { Clock } from '../base/clock.ts';
+import { SeqError } from '../base/errors.ts';
+import { memberNamed, requirePromotable, requireRemovable } from '../model/member-checks.ts';
+import { REPLICATION_WAIT_MAX_MS, type StoreFault, storeFaultOf } from '../model/store-health.ts';
+import type { ConfChange } from '../raft/conf-change.ts';
+import type { RaftCore } from '../raft/core.ts';
+import type { NodeId } from '../raft/types.ts';
+import type { Command } from './state/command.ts';
+import { confChangeOf, type MembershipChange, refuseMembershipChange } from './state/membership-change.ts';
+import type { Refusal, ApplyResult } from './state/state-machine.ts';
+import type { MemberEntry, StoreState } from './state/state.ts';
+import { refusalError } from './state/result.ts';
 
 /** The retry hint for a change in progress. */
 const CHANGE_RETRY_AFTER_MS = 200;

@@ -1,5 +1,5 @@
-import { encodeCommand } from './state/command-codec.js';
-import type { Command } from './state/command.js';
+import { encodeCommand } from './state/command-codec.ts';
+import type { Command } from './state/command.ts';
 
 /** The commands that StoreClient sends again when a reply is late. Applying one twice achieves no more than once. */
 const RETRIED: ReadonlySet<Command['type']> = new Set(['register', 'raise', 'release', 'drain', 'reportDeath']);

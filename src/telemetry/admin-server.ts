@@ -1,15 +1,15 @@
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
 import { Readable } from 'node:stream';
-import { Canceller } from '../base/cancellation.js';
-import { optional, SeqError } from '../base/errors.js';
-import { methodOf, targetOf } from '../base/request-target.js';
-import { authorizeRead, type Principal } from '../rpc/auth/access.js';
-import { certificateOf } from '../rpc/auth/tls.js';
-import { Http1Listener } from '../rpc/server/http1.js';
-import type { Listener, PortOptions } from '../rpc/server/listener.js';
-import type { ServerSecurity } from '../rpc/server/server.js';
-import type { StartObstacle } from '../rpc/server/service.js';
-import { DebugHandler, type DebugOptions } from './debug-handler.js';
+import { Canceller } from '../base/cancellation.ts';
+import { optional, SeqError } from '../base/errors.ts';
+import { methodOf, targetOf } from '../base/request-target.ts';
+import { authorizeRead, type Principal } from '../rpc/auth/access.ts';
+import { certificateOf } from '../rpc/auth/tls.ts';
+import { Http1Listener } from '../rpc/server/http1.ts';
+import type { Listener, PortOptions } from '../rpc/server/listener.ts';
+import type { ServerSecurity } from '../rpc/server/server.ts';
+import type { StartObstacle } from '../rpc/server/service.ts';
+import { DebugHandler, type DebugOptions } from './debug-handler.ts';
 
 /** How long a whole request may take to arrive before its connection is closed. */
 const REQUEST_TIMEOUT_MS = 5_000;

@@ -1,9 +1,9 @@
-import type { ErrorCode } from '../base/errors.js';
-import { DURATION_BUCKETS, type DurationCounts } from '../base/histogram.js';
-import type { ClockJumpKind } from '../model/clock-jump.js';
-import type { Version } from '../model/version.js';
-import type { MethodCounts } from '../rpc/server/method-stats.js';
-import { bit, type Counts, type Distribution, type Meter, type Metrics } from './metrics.js';
+import type { ErrorCode } from '../base/errors.ts';
+import { DURATION_BUCKETS, type DurationCounts } from '../base/histogram.ts';
+import type { ClockJumpKind } from '../model/clock-jump.ts';
+import type { Version } from '../model/version.ts';
+import type { MethodCounts } from '../rpc/server/method-stats.ts';
+import { bit, type Counts, type Distribution, type Meter, type Metrics } from './metrics.ts';
 
 /** The current state of an AllocSvr. */
 export interface AllocReading {

@@ -3,15 +3,15 @@ import { Session } from 'node:inspector/promises';
 import { isIP } from 'node:net';
 import type { Readable } from 'node:stream';
 import { getHeapSnapshot, getHeapStatistics } from 'node:v8';
-import type { CancelSignal } from '../base/cancellation.js';
-import { type Clock, sleep } from '../base/clock.js';
-import { type ErrorCode, SeqError, show } from '../base/errors.js';
-import type { Observer } from '../base/observer.js';
-import { allowHeader, methodOf, targetOf } from '../base/request-target.js';
-import { isLoopback } from '../model/address.js';
-import { authorizeDebug, type Principal } from '../rpc/auth/access.js';
-import { type AuditEvent, callerFields } from '../rpc/auth/audit.js';
-import { type LogThreshold, parseLogLevel } from './log-level.js';
+import type { CancelSignal } from '../base/cancellation.ts';
+import { type Clock, sleep } from '../base/clock.ts';
+import { type ErrorCode, SeqError, show } from '../base/errors.ts';
+import type { Observer } from '../base/observer.ts';
+import { allowHeader, methodOf, targetOf } from '../base/request-target.ts';
+import { isLoopback } from '../model/address.ts';
+import { authorizeDebug, type Principal } from '../rpc/auth/access.ts';
+import { type AuditEvent, callerFields } from '../rpc/auth/audit.ts';
+import { type LogThreshold, parseLogLevel } from './log-level.ts';
 
 /** The default and maximum number of rows on a page. */
 const ROWS_DEFAULT = 1_000;

@@ -1,6 +1,6 @@
 import { createHistogram } from 'node:perf_hooks';
-import { backgroundClock } from '../base/clock.js';
-import { eventLoopActiveMs } from '../base/event-loop.js';
+import { backgroundClock } from '../base/clock.ts';
+import { eventLoopActiveMs } from '../base/event-loop.ts';
 
 /** The interval of samples while the process is busy. Every value includes it, as in Node's own monitor. */
 const BUSY_EVERY_MS = 10;

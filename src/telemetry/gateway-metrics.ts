@@ -1,4 +1,4 @@
-import type { Metrics } from './metrics.js';
+import type { Metrics } from './metrics.ts';
 
 /** The SeqClient stats that are exported as metrics. */
 export interface ClientReading {

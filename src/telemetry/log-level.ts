@@ -1,5 +1,5 @@
-import type { Clock } from '../base/clock.js';
-import { SeqError, show } from '../base/errors.js';
+import type { Clock } from '../base/clock.ts';
+import { SeqError, show } from '../base/errors.ts';
 
 const RANKS = { debug: 0, info: 1, warn: 2, error: 3, fatal: 4 } as const;
 export type LogLevel = keyof typeof RANKS;

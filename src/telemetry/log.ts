@@ -1,11 +1,11 @@
 import { writeSync } from 'node:fs';
 import { type Logger, pino, stdTimeFunctions } from 'pino';
-import { hasCode } from '../base/errors.js';
-import type { Observer } from '../base/observer.js';
-import { withJournalPriority } from './journal.js';
-import type { LogLevel, LogThreshold } from './log-level.js';
+import { hasCode } from '../base/errors.ts';
+import type { Observer } from '../base/observer.ts';
+import { withJournalPriority } from './journal.ts';
+import type { LogLevel, LogThreshold } from './log-level.ts';
 
-export type { LogLevel } from './log-level.js';
+export type { LogLevel } from './log-level.ts';
 
 const STDERR = 2;
 /** The component of lines about the process itself. */

@@ -1,8 +1,8 @@
 import { collectDefaultMetrics, Counter, Gauge, Histogram, Registry } from 'prom-client';
-import { nextTurn, TIMER_MAX_MS } from '../base/clock.js';
-import { eventLoopActiveMs } from '../base/event-loop.js';
-import { DURATION_BUCKETS } from '../base/histogram.js';
-import { EventLoopLag, LAG_HELP } from './event-loop-lag.js';
+import { nextTurn, TIMER_MAX_MS } from '../base/clock.ts';
+import { eventLoopActiveMs } from '../base/event-loop.ts';
+import { DURATION_BUCKETS } from '../base/histogram.ts';
+import { EventLoopLag, LAG_HELP } from './event-loop-lag.ts';
 
 /**
  * prom-client's gauges that end in `_total`, a suffix reserved for counters. Its per-type gauges have the same data.

@@ -1,11 +1,11 @@
-import { DURATION_BUCKETS } from '../base/histogram.js';
-import { type ActiveAlarms, ALARM_KINDS } from '../model/alarms.js';
-import type { RoutingTable } from '../model/routing.js';
-import { tableToWire } from '../rpc/codec/model.js';
-import * as common from '../rpc/gen/seqsvr/v1/common.js';
-import type { MethodCounts } from '../rpc/server/method-stats.js';
-import { NO_SERVER_STATS, type ServerStats } from '../rpc/server/server.js';
-import { bit, type Metrics } from './metrics.js';
+import { DURATION_BUCKETS } from '../base/histogram.ts';
+import { type ActiveAlarms, ALARM_KINDS } from '../model/alarms.ts';
+import type { RoutingTable } from '../model/routing.ts';
+import { tableToWire } from '../rpc/codec/model.ts';
+import * as common from '../rpc/gen/seqsvr/v1/common.ts';
+import type { MethodCounts } from '../rpc/server/method-stats.ts';
+import { NO_SERVER_STATS, type ServerStats } from '../rpc/server/server.ts';
+import { bit, type Metrics } from './metrics.ts';
 
 /** The gRPC status names by code, spelled as in go-grpc-prometheus so that existing dashboards work. */
 const CODE_NAMES = [

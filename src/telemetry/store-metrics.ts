@@ -1,8 +1,8 @@
 import { statfs } from 'node:fs/promises';
-import { DURATION_BUCKETS, DurationCounts } from '../base/histogram.js';
-import type { StoreFault } from '../model/store-health.js';
-import type { Version } from '../model/version.js';
-import { bit, type Counts, type Distribution, type HistogramRow, type Meter, type Metrics } from './metrics.js';
+import { DURATION_BUCKETS, DurationCounts } from '../base/histogram.ts';
+import type { StoreFault } from '../model/store-health.ts';
+import type { Version } from '../model/version.ts';
+import { bit, type Counts, type Distribution, type HistogramRow, type Meter, type Metrics } from './metrics.ts';
 
 /** Sections or entries of one batch; 0 is a write of the hard state alone. */
 const ENTRY_BUCKETS = [0, 1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024];

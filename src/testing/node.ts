@@ -1,11 +1,11 @@
-import type { WatchedNode } from '../alloc/api/watchers.js';
-import { SectionAllocator } from '../alloc/counters/section-allocator.js';
-import { Executor } from '../alloc/executor.js';
-import { addressOf, StabilityTracker } from '../alloc/readers/stability.js';
-import type { CounterLocation } from '../alloc/types.js';
-import { assert } from '../base/assert.js';
-import type { Clock, Instant } from '../base/clock.js';
-import { contains, outsideRangeError, UIDS_PER_SECTION_MAX } from '../model/geometry.js';
+import type { WatchedNode } from '../alloc/api/watchers.ts';
+import { SectionAllocator } from '../alloc/counters/section-allocator.ts';
+import { Executor } from '../alloc/executor.ts';
+import { addressOf, StabilityTracker } from '../alloc/readers/stability.ts';
+import type { CounterLocation } from '../alloc/types.ts';
+import { assert } from '../base/assert.ts';
+import type { Clock, Instant } from '../base/clock.ts';
+import { contains, outsideRangeError, UIDS_PER_SECTION_MAX } from '../model/geometry.ts';
 import {
   NO_SEQ,
   parseUid,
@@ -17,12 +17,12 @@ import {
   toSectionId,
   toSeq,
   type Uid,
-} from '../model/ids.js';
-import { locateKey } from '../model/keys.js';
-import type { OperationOf, OperationType, Results } from '../model/operation.js';
-import type { RoutingTable } from '../model/routing.js';
-import { writeTimeoutMsOf } from '../model/stable.js';
-import type { Locator } from '../service/codec.js';
+} from '../model/ids.ts';
+import { locateKey } from '../model/keys.ts';
+import type { OperationOf, OperationType, Results } from '../model/operation.ts';
+import type { RoutingTable } from '../model/routing.ts';
+import { writeTimeoutMsOf } from '../model/stable.ts';
+import type { Locator } from '../service/codec.ts';
 
 const UID_SECTION = toSectionId(0);
 const KEY_SECTION = toSectionId(1);

@@ -1,11 +1,11 @@
 import type { EventEmitter } from 'node:events';
-import { locateName, NO_ROUTING_UPDATE, operationAt, type RoutingUpdate, SEQ_SERVICE } from '../service/codec.js';
-import { WatchStream } from '../alloc/api/watch.js';
-import { Watchers } from '../alloc/api/watchers.js';
-import type { CounterLocation, LocatedOperation, WaitContext } from '../alloc/types.js';
-import { unreachable } from '../base/assert.js';
-import { type Clock, systemClock } from '../base/clock.js';
-import { type ErrorCode, optional, type Redirect, refusalOf, SeqError } from '../base/errors.js';
+import { locateName, NO_ROUTING_UPDATE, operationAt, type RoutingUpdate, SEQ_SERVICE } from '../service/codec.ts';
+import { WatchStream } from '../alloc/api/watch.ts';
+import { Watchers } from '../alloc/api/watchers.ts';
+import type { CounterLocation, LocatedOperation, WaitContext } from '../alloc/types.ts';
+import { unreachable } from '../base/assert.ts';
+import { type Clock, systemClock } from '../base/clock.ts';
+import { type ErrorCode, optional, type Redirect, refusalOf, SeqError } from '../base/errors.ts';
 import {
   checkGeometry,
   DEFAULT_GEOMETRY,
@@ -13,24 +13,24 @@ import {
   sectionCountOf,
   SECTIONS_MAX,
   UIDS_PER_SECTION_MAX,
-} from '../model/geometry.js';
-import { NO_SEQ, parseAllocId, parseSeq, parseUid, toEpoch, UID_MAX } from '../model/ids.js';
-import { encodeKey, KEY_SECRET_BYTES, KEY_SLOTS_MAX, keySectionCountOf, makeKeySlots } from '../model/keys.js';
-import { type OperationOf, OPERATIONS, type OperationType, type Outcome } from '../model/operation.js';
-import type { RoutingTable } from '../model/routing.js';
-import { NO_SETS, parseSetMap, type SetMap } from '../model/sets.js';
-import { checkWriteTimeout } from '../model/stable.js';
-import { isNewer, type Version } from '../model/version.js';
-import type { OpsFrame, OpsServerStream } from '../rpc/codec/exchange.js';
-import { callerVersionFromWire, setMapToWire, tableToWire } from '../rpc/codec/model.js';
-import { type WatchServerStream } from '../rpc/codec/seq-service.js';
-import { type GetRouteRequest, RouteServiceService } from '../rpc/gen/seqsvr/v1/seq.js';
-import { serverMessages } from '../rpc/message-stream.js';
-import { GrpcServer } from '../rpc/server/server.js';
-import { Handlers, type Service } from '../rpc/server/service.js';
-import { andThen, type SeqServer, seqService } from '../service/handlers.js';
-import { ReplyBuilder } from '../service/reply-builder.js';
-import { MemoryNode } from './node.js';
+} from '../model/geometry.ts';
+import { NO_SEQ, parseAllocId, parseSeq, parseUid, toEpoch, UID_MAX } from '../model/ids.ts';
+import { encodeKey, KEY_SECRET_BYTES, KEY_SLOTS_MAX, keySectionCountOf, makeKeySlots } from '../model/keys.ts';
+import { type OperationOf, OPERATIONS, type OperationType, type Outcome } from '../model/operation.ts';
+import type { RoutingTable } from '../model/routing.ts';
+import { NO_SETS, parseSetMap, type SetMap } from '../model/sets.ts';
+import { checkWriteTimeout } from '../model/stable.ts';
+import { isNewer, type Version } from '../model/version.ts';
+import type { OpsFrame, OpsServerStream } from '../rpc/codec/exchange.ts';
+import { callerVersionFromWire, setMapToWire, tableToWire } from '../rpc/codec/model.ts';
+import { type WatchServerStream } from '../rpc/codec/seq-service.ts';
+import { type GetRouteRequest, RouteServiceService } from '../rpc/gen/seqsvr/v1/seq.ts';
+import { serverMessages } from '../rpc/message-stream.ts';
+import { GrpcServer } from '../rpc/server/server.ts';
+import { Handlers, type Service } from '../rpc/server/service.ts';
+import { andThen, type SeqServer, seqService } from '../service/handlers.ts';
+import { ReplyBuilder } from '../service/reply-builder.ts';
+import { MemoryNode } from './node.ts';
 
 /** How a broken connection looks to a caller: gRPC's UNAVAILABLE without our trailer. */
 const BROKEN_CONNECTION = { code: 14, details: 'the reply was dropped by a MemorySeqServer' };

@@ -1,8 +1,8 @@
-import { SEQ_MAX } from '../model/ids.js';
-import { type AnyOperation, counterOf, type Violation } from './history.js';
-import { orderOf, ranksOf } from './order.js';
+import { SEQ_MAX } from '../model/ids.ts';
+import { type AnyOperation, counterOf, type Violation } from './history.ts';
+import { orderOf, ranksOf } from './order.ts';
 
-export { showViolations, type Violation } from './history.js';
+export { showViolations, type Violation } from './history.ts';
 
 /** Marks the answer of an exact `current`. */
 const EXACT = 1;

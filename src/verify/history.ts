@@ -1,7 +1,7 @@
-import { invalid, messageOf, SeqError, show } from '../base/errors.js';
-import { quote } from '../base/quote.js';
-import { parseSeq, parseUid } from '../model/ids.js';
-import { parseKey } from '../model/keys.js';
+import { invalid, messageOf, SeqError, show } from '../base/errors.ts';
+import { quote } from '../base/quote.ts';
+import { parseSeq, parseUid } from '../model/ids.ts';
+import { parseKey } from '../model/keys.ts';
 
 /** The number of characters of an invalid line that an error message quotes. */
 const SHOWN_MAX = 60;

@@ -1,4 +1,4 @@
-import { type AnyOperation, counterOf, type Fault, headlineOf, operationToLine, type Violation } from './history.js';
+import { type AnyOperation, counterOf, type Fault, headlineOf, operationToLine, type Violation } from './history.ts';
 
 /** The maximum number of violations drawn. The rest are only counted. */
 const DRAWN_MAX = 5;

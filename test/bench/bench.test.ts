@@ -1,18 +1,18 @@
 import { expect } from 'chai';
-import { measureIdleTurns } from './chores/turns.js';
-import { closedLoop } from './clients/closed-loop.js';
-import { parseWrk } from './clients/generators.js';
-import { featureCell } from './features/loads.js';
-import { checkGuards, type Guard, GUARDS, isGuarded } from './guards.js';
-import { SYSTEMS } from './loads.js';
-import { Inboxes } from './online/inboxes.js';
-import { EXTRA_ROUNDS_MAX, measureOnlineTurns, onlineLoad, turnsOf } from './online/online.js';
-import { BUILDS } from './previous.js';
-import { Stage } from './stage.js';
-import { GUARDED_PARTS, parseOptions, type Part, PARTS } from './options.js';
-import { costsOf, report } from './report.js';
-import { Results } from './results.js';
-import { openLoop } from './wire/open-loop.js';
+import { measureIdleTurns } from './chores/turns.ts';
+import { closedLoop } from './clients/closed-loop.ts';
+import { parseWrk } from './clients/generators.ts';
+import { featureCell } from './features/loads.ts';
+import { checkGuards, type Guard, GUARDS, isGuarded } from './guards.ts';
+import { SYSTEMS } from './loads.ts';
+import { Inboxes } from './online/inboxes.ts';
+import { EXTRA_ROUNDS_MAX, measureOnlineTurns, onlineLoad, turnsOf } from './online/online.ts';
+import { BUILDS } from './previous.ts';
+import { Stage } from './stage.ts';
+import { GUARDED_PARTS, parseOptions, type Part, PARTS } from './options.ts';
+import { costsOf, report } from './report.ts';
+import { Results } from './results.ts';
+import { openLoop } from './wire/open-loop.ts';
 
 describe('bench', () => {
   it('Results.ratio returns the median of per-round ratios, skipping rounds without the baseline', () => {

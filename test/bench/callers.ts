@@ -1,18 +1,18 @@
-import { Program } from '../harness/processes/program.js';
-import type { Command } from '../harness/processes/run.js';
+import { Program } from '../harness/processes/program.ts';
+import type { Command } from '../harness/processes/run.ts';
 import {
   BEFORE_PIPELINES,
   buildGoProgram,
   buildPythonProgram,
   type LibraryBuild,
-} from '../harness/releases/library-programs.js';
-import { pipelinedCommands } from './clients/pipelined-commands.js';
-import { measureLoads, type Row } from './loads.js';
-import type { Cell } from './results.js';
-import { redisServer } from './servers/baselines.js';
-import { serverOf, startCluster } from './servers/seqsvr.js';
-import type { Server } from './servers/server.js';
-import type { Stage } from './stage.js';
+} from '../harness/releases/library-programs.ts';
+import { pipelinedCommands } from './clients/pipelined-commands.ts';
+import { measureLoads, type Row } from './loads.ts';
+import type { Cell } from './results.ts';
+import { redisServer } from './servers/baselines.ts';
+import { serverOf, startCluster } from './servers/seqsvr.ts';
+import type { Server } from './servers/server.ts';
+import type { Stage } from './stage.ts';
 
 /** Each of them uses its own libraries and servers. */
 export const CALLER_BUILDS = ['seqsvr', BEFORE_PIPELINES] as const;

@@ -1,13 +1,13 @@
-import { times } from '../harness/feed/scene.js';
-import { RespClient } from '../harness/interfaces/resp.js';
-import { Proxy } from '../harness/network/proxy.js';
-import type { Command } from '../harness/processes/run.js';
-import { BEFORE_PIPELINES, buildJavaProgram } from '../harness/releases/library-programs.js';
-import { CALLER_BUILDS, CALLER_LIBRARIES, CALLER_LOADS, type Callers, startCallers } from './callers.js';
-import type { Cell } from './results.js';
-import { serverOf, startCluster } from './servers/seqsvr.js';
-import type { Server } from './servers/server.js';
-import type { Stage } from './stage.js';
+import { times } from '../harness/feed/scene.ts';
+import { RespClient } from '../harness/interfaces/resp.ts';
+import { Proxy } from '../harness/network/proxy.ts';
+import type { Command } from '../harness/processes/run.ts';
+import { BEFORE_PIPELINES, buildJavaProgram } from '../harness/releases/library-programs.ts';
+import { CALLER_BUILDS, CALLER_LIBRARIES, CALLER_LOADS, type Callers, startCallers } from './callers.ts';
+import type { Cell } from './results.ts';
+import { serverOf, startCluster } from './servers/seqsvr.ts';
+import type { Server } from './servers/server.ts';
+import type { Stage } from './stage.ts';
 
 /** Each way between the gateway and the owner takes this long. */
 const DELAY_MS = 5;

@@ -1,10 +1,10 @@
-import { SeqClient } from '../../src/client/client.js';
-import type { TestCluster } from '../harness/cluster/cluster.js';
-import { pause } from '../harness/until.js';
-import { BATCH_SIZE, startMetered, takeBatches, usedBytesOf, warmUp } from './memory.js';
-import { pinSections, UIDS_PER_SECTION, withSections } from './servers/seqsvr.js';
-import { cpuMicrosOfAll } from './servers/server.js';
-import type { Stage } from './stage.js';
+import { SeqClient } from '../../src/client/client.ts';
+import type { TestCluster } from '../harness/cluster/cluster.ts';
+import { pause } from '../harness/until.ts';
+import { BATCH_SIZE, startMetered, takeBatches, usedBytesOf, warmUp } from './memory.ts';
+import { pinSections, UIDS_PER_SECTION, withSections } from './servers/seqsvr.ts';
+import { cpuMicrosOfAll } from './servers/server.ts';
+import type { Stage } from './stage.ts';
 
 export const GROWTH_FACTOR = 10;
 /** The smaller size of each dimension. */

@@ -1,19 +1,19 @@
 import { isDeepStrictEqual } from 'node:util';
-import { SLOWDOWN } from '../harness/slowdown.js';
-import { CALLER_BUILDS, CALLER_LOADS, callerLoad, pipelinedCell } from './callers.js';
+import { SLOWDOWN } from '../harness/slowdown.ts';
+import { CALLER_BUILDS, CALLER_LOADS, callerLoad, pipelinedCell } from './callers.ts';
 import {
   FORWARDED_CALLER_COUNTS,
   FORWARDED_LOADS,
   type ForwardedLoad,
   forwardedName,
   hasBaseline,
-} from './forwarded.js';
-import type { SMALL_SIZES } from './growth.js';
-import { SYSTEMS } from './loads.js';
-import { DEVICE_COUNTS, onlineLoad, TURN_BOUND, turnsOf } from './online/online.js';
-import type { GUARDED_PARTS, Part } from './options.js';
-import { BUILDS, PREVIOUS_LOADS } from './previous.js';
-import type { Cell, Figure, Results } from './results.js';
+} from './forwarded.ts';
+import type { SMALL_SIZES } from './growth.ts';
+import { SYSTEMS } from './loads.ts';
+import { DEVICE_COUNTS, onlineLoad, TURN_BOUND, turnsOf } from './online/online.ts';
+import type { GUARDED_PARTS, Part } from './options.ts';
+import { BUILDS, PREVIOUS_LOADS } from './previous.ts';
+import type { Cell, Figure, Results } from './results.ts';
 
 /** A figure of one cell, divided by the same figure of a baseline or by a unit. */
 interface Quantity {

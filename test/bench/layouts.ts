@@ -1,10 +1,10 @@
 import { mkdtempSync } from 'node:fs';
 import { join } from 'node:path';
-import { freeServePort, SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.js';
-import { until } from '../harness/until.js';
-import { recordRest } from './rest.js';
-import { startCluster } from './servers/seqsvr.js';
-import type { Stage } from './stage.js';
+import { freeServePort, SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.ts';
+import { until } from '../harness/until.ts';
+import { recordRest } from './rest.ts';
+import { startCluster } from './servers/seqsvr.ts';
+import type { Stage } from './stage.ts';
 
 const START_LIMIT_MS = 60_000;
 

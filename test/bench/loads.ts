@@ -1,9 +1,9 @@
-import { TlsCluster } from '../harness/cluster/fronted-clusters.js';
-import { Fleet, type Generator, redisBenchmark, type Shape, wrk } from './clients/generators.js';
-import { notifiedWrites } from './clients/notified-writes.js';
-import type { BenchOptions, Part } from './options.js';
-import type { Cell, Figures } from './results.js';
-import { echoServer, redisServer, replicatedRedisServer } from './servers/baselines.js';
+import { TlsCluster } from '../harness/cluster/fronted-clusters.ts';
+import { Fleet, type Generator, redisBenchmark, type Shape, wrk } from './clients/generators.ts';
+import { notifiedWrites } from './clients/notified-writes.ts';
+import type { BenchOptions, Part } from './options.ts';
+import type { Cell, Figures } from './results.ts';
+import { echoServer, redisServer, replicatedRedisServer } from './servers/baselines.ts';
 import {
   metricOf,
   type OurProtocol,
@@ -11,9 +11,9 @@ import {
   startCluster,
   startSmallCluster,
   untilKeysSpread,
-} from './servers/seqsvr.js';
-import { cpuMicrosOfAll, type Server } from './servers/server.js';
-import type { Stage } from './stage.js';
+} from './servers/seqsvr.ts';
+import { cpuMicrosOfAll, type Server } from './servers/server.ts';
+import type { Stage } from './stage.ts';
 
 /**
  * V8 optimizes after a number of calls, however long they take. Our own protocol has the most code to compile, at both

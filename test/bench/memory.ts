@@ -1,11 +1,11 @@
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
-import { SeqClient } from '../../src/client/client.js';
-import type { ClusterOptions, TestCluster } from '../harness/cluster/cluster.js';
-import { portOf } from '../harness/ports.js';
-import { memoryOf, prepareMetered } from '../harness/cluster/metered-cluster.js';
-import { startCluster } from './servers/seqsvr.js';
-import type { Stage } from './stage.js';
+import { SeqClient } from '../../src/client/client.ts';
+import type { ClusterOptions, TestCluster } from '../harness/cluster/cluster.ts';
+import { portOf } from '../harness/ports.ts';
+import { memoryOf, prepareMetered } from '../harness/cluster/metered-cluster.ts';
+import { startCluster } from './servers/seqsvr.ts';
+import type { Stage } from './stage.ts';
 
 const UID_COUNT = 10_000_000;
 const KEY_COUNT = 1_000_000;

@@ -1,9 +1,9 @@
-import { NEWEST_RELEASE } from '../harness/releases/released.js';
-import { Fleet, redisBenchmark, type Shape, wrk } from './clients/generators.js';
-import { pipelinedCommands } from './clients/pipelined-commands.js';
-import { measureLoads, type Row } from './loads.js';
-import { type OurProtocol, serverOf, startCluster } from './servers/seqsvr.js';
-import type { Stage } from './stage.js';
+import { NEWEST_RELEASE } from '../harness/releases/released.ts';
+import { Fleet, redisBenchmark, type Shape, wrk } from './clients/generators.ts';
+import { pipelinedCommands } from './clients/pipelined-commands.ts';
+import { measureLoads, type Row } from './loads.ts';
+import { type OurProtocol, serverOf, startCluster } from './servers/seqsvr.ts';
+import type { Stage } from './stage.ts';
 
 /** This build, and the newest release. Each uses its own Node client. */
 export const BUILDS = ['seqsvr', NEWEST_RELEASE] as const;

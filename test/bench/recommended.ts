@@ -1,11 +1,11 @@
-import { deploymentOf } from './chores/deployment.js';
-import { compareTails } from './chores/tail.js';
-import { Fleet } from './clients/generators.js';
-import { measureLoads, SHAPES, SYSTEMS } from './loads.js';
-import { replicatedRedisServer } from './servers/baselines.js';
-import { serverOf, startSmallCluster } from './servers/seqsvr.js';
-import type { Server } from './servers/server.js';
-import type { Stage } from './stage.js';
+import { deploymentOf } from './chores/deployment.ts';
+import { compareTails } from './chores/tail.ts';
+import { Fleet } from './clients/generators.ts';
+import { measureLoads, SHAPES, SYSTEMS } from './loads.ts';
+import { replicatedRedisServer } from './servers/baselines.ts';
+import { serverOf, startSmallCluster } from './servers/seqsvr.ts';
+import type { Server } from './servers/server.ts';
+import type { Stage } from './stage.ts';
 
 export const RECOMMENDED_SHAPES = SHAPES.filter(({ clientCount }) => clientCount > 1);
 export const RECOMMENDED_RATE = 2_000;

@@ -6,29 +6,29 @@ import {
   callerLoad,
   pipelinedCell,
   PIPELINED_LOADS,
-} from './callers.js';
-import { CHORES } from './chores/deployment.js';
-import { TAIL_LOADS, TAIL_SYSTEMS } from './chores/tail.js';
-import { CHORE_LAYOUTS } from './chores/turns.js';
-import { FEATURE_LOADS, featureCell, featureName, INTERFACES, type Layout, LAYOUTS } from './features/loads.js';
+} from './callers.ts';
+import { CHORES } from './chores/deployment.ts';
+import { TAIL_LOADS, TAIL_SYSTEMS } from './chores/tail.ts';
+import { CHORE_LAYOUTS } from './chores/turns.ts';
+import { FEATURE_LOADS, featureCell, featureName, INTERFACES, type Layout, LAYOUTS } from './features/loads.ts';
 import {
   BUSY_COUNTER_BUILDS,
   BUSY_COUNTER_LOADS,
   FORWARDED_CALLER_COUNTS,
   FORWARDED_LOADS,
   forwardedName,
-} from './forwarded.js';
-import { GROWTH_FACTOR, SMALL_SIZES } from './growth.js';
-import { checkGuards } from './guards.js';
-import { SHAPES, SYSTEMS } from './loads.js';
-import { markdownTable, showFixed, showRounded } from '../harness/markdown.js';
-import { NEW_CLIENT_RATES } from './online/new-clients.js';
-import { DEVICE_COUNTS, EVENTS_MS, LIBRARIES, onlineLoad, turnsOf } from './online/online.js';
-import { BUILDS, PREVIOUS_LOADS } from './previous.js';
-import { RECOMMENDED_RATE, RECOMMENDED_SHAPES, recommendedLoad } from './recommended.js';
-import { ROLES } from './rest.js';
-import type { Cell, Figure, Results } from './results.js';
-import { WIRE_RATES } from './wire/latency.js';
+} from './forwarded.ts';
+import { GROWTH_FACTOR, SMALL_SIZES } from './growth.ts';
+import { checkGuards } from './guards.ts';
+import { SHAPES, SYSTEMS } from './loads.ts';
+import { markdownTable, showFixed, showRounded } from '../harness/markdown.ts';
+import { NEW_CLIENT_RATES } from './online/new-clients.ts';
+import { DEVICE_COUNTS, EVENTS_MS, LIBRARIES, onlineLoad, turnsOf } from './online/online.ts';
+import { BUILDS, PREVIOUS_LOADS } from './previous.ts';
+import { RECOMMENDED_RATE, RECOMMENDED_SHAPES, recommendedLoad } from './recommended.ts';
+import { ROLES } from './rest.ts';
+import type { Cell, Figure, Results } from './results.ts';
+import { WIRE_RATES } from './wire/latency.ts';
 
 const { one, three, small, gateway, redis, replicated, waiting, etcd, http2, socket, http } = SYSTEMS;
 const NOT_MEASURED = '-';

@@ -1,10 +1,10 @@
-import { familyOf, residentBytesOf, wakeupsOf } from '../harness/processes/process-figures.js';
-import { pause } from '../harness/until.js';
-import { SYSTEMS } from './loads.js';
-import { etcdMembers } from './servers/baselines.js';
-import { startCluster } from './servers/seqsvr.js';
-import { cpuMicrosOfAll } from './servers/server.js';
-import type { Stage } from './stage.js';
+import { familyOf, residentBytesOf, wakeupsOf } from '../harness/processes/process-figures.ts';
+import { pause } from '../harness/until.ts';
+import { SYSTEMS } from './loads.ts';
+import { etcdMembers } from './servers/baselines.ts';
+import { startCluster } from './servers/seqsvr.ts';
+import { cpuMicrosOfAll } from './servers/server.ts';
+import type { Stage } from './stage.ts';
 
 /** A new process compiles its code and shrinks its heap for about this many times the length of a round. */
 const SETTLING_FACTOR = 30;

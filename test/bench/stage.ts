@@ -1,10 +1,10 @@
-import { PROGRAM } from '../harness/cluster/node-process.js';
-import { findProgram } from '../harness/processes/find-program.js';
-import { showRounded } from '../harness/markdown.js';
-import { projectRoot } from '../harness/project-root.js';
-import { type Released, releasedProgram, RELEASES, sourceOf } from '../harness/releases/released.js';
-import type { BenchOptions } from './options.js';
-import { type Cell, type Figures, Results } from './results.js';
+import { PROGRAM } from '../harness/cluster/node-process.ts';
+import { findProgram } from '../harness/processes/find-program.ts';
+import { showRounded } from '../harness/markdown.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { type Released, releasedProgram, RELEASES, sourceOf } from '../harness/releases/released.ts';
+import type { BenchOptions } from './options.ts';
+import { type Cell, type Figures, Results } from './results.ts';
 
 const DEBIAN_PACKAGES = {
   'redis-server': 'redis-server',

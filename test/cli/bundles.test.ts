@@ -2,9 +2,9 @@ import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writ
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { MemorySeqServer } from '../../src/client/testing.js';
-import { projectRoot } from '../harness/project-root.js';
-import { runListingScripts } from '../harness/processes/loaded-scripts.js';
+import { MemorySeqServer } from '../../src/client/testing.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { runListingScripts } from '../harness/processes/loaded-scripts.ts';
 
 const BUNDLE = join(projectRoot, 'dist', 'bundle');
 

@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import { flagsIn } from '../../src/cli/print/help-page.js';
-import { parseConnection } from '../../src/cli/connect/connection.js';
-import { chooseCommand } from '../../src/cli/program.js';
-import { processTerminal } from '../../src/cli/print/terminal.js';
-import { COMMANDS } from '../harness/interfaces/commands.js';
+import { flagsIn } from '../../src/cli/print/help-page.ts';
+import { parseConnection } from '../../src/cli/connect/connection.ts';
+import { chooseCommand } from '../../src/cli/program.ts';
+import { processTerminal } from '../../src/cli/print/terminal.ts';
+import { COMMANDS } from '../harness/interfaces/commands.ts';
 
 const COMMON = {
   endpoints: 'h:1',

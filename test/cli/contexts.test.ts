@@ -2,10 +2,10 @@ import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { PROGRAM } from '../harness/cluster/node-process.js';
-import { freeServePort, SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.js';
-import { projectRoot } from '../harness/project-root.js';
-import { makeScratch } from '../harness/scratch.js';
+import { PROGRAM } from '../harness/cluster/node-process.ts';
+import { freeServePort, SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { makeScratch } from '../harness/scratch.ts';
 
 describe('an operator who follows the manual for a second cluster', function () {
   this.timeout(60_000);

@@ -13,9 +13,9 @@ import {
 import { tmpdir, userInfo } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { PROGRAM } from '../harness/cluster/node-process.js';
-import { ServedNode } from '../harness/cluster/served-node.js';
-import { skip } from '../harness/skip.js';
+import { PROGRAM } from '../harness/cluster/node-process.ts';
+import { ServedNode } from '../harness/cluster/served-node.ts';
+import { skip } from '../harness/skip.ts';
 
 describe('the program under a service manager or in a container', function () {
   this.timeout(60_000);

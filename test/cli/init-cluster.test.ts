@@ -4,11 +4,11 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { parse, stringify } from 'yaml';
-import { runProgram } from '../harness/cluster/cluster.js';
-import { NodeProcess, PROGRAM } from '../harness/cluster/node-process.js';
-import { freePorts } from '../harness/ports.js';
-import { skip } from '../harness/skip.js';
-import { eventually } from '../harness/until.js';
+import { runProgram } from '../harness/cluster/cluster.ts';
+import { NodeProcess, PROGRAM } from '../harness/cluster/node-process.ts';
+import { freePorts } from '../harness/ports.ts';
+import { skip } from '../harness/skip.ts';
+import { eventually } from '../harness/until.ts';
 
 /** The script sees no network but its own, and its processes and mounts end with it. */
 const ISOLATION = ['--net', '--mount', '--pid', '--mount-proc', '--kill-child'];

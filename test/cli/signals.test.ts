@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { promisify } from 'node:util';
 import { expect } from 'chai';
-import { projectRoot } from '../harness/project-root.js';
+import { projectRoot } from '../harness/project-root.ts';
 
 /** Every role, worker and command starts at one of these two files. */
 const PROGRAMS = ['dist/src/cli/main.js', 'dist/bundle/main.js'];

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { runProgram } from '../../src/cli/program.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { scaled } from '../harness/slowdown.js';
-import { until } from '../harness/until.js';
+import { runProgram } from '../../src/cli/program.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { scaled } from '../harness/slowdown.ts';
+import { until } from '../harness/until.ts';
 
 describe('--timeout and -o json against a live cluster', function () {
   this.timeout(120_000);

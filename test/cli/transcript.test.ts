@@ -4,13 +4,13 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { parse } from 'yaml';
-import { locate } from '../../src/cli/command-tree.js';
-import { COMMANDS } from '../harness/interfaces/commands.js';
-import { projectRoot } from '../harness/project-root.js';
-import { type DevCluster, startAdminNode, startDevCluster } from '../harness/cluster/dev-cluster.js';
-import { JSON_SHAPES } from '../harness/interfaces/json-shapes.js';
-import { mismatches } from '../harness/interfaces/shape.js';
-import { eventually, pause } from '../harness/until.js';
+import { locate } from '../../src/cli/command-tree.ts';
+import { COMMANDS } from '../harness/interfaces/commands.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { type DevCluster, startAdminNode, startDevCluster } from '../harness/cluster/dev-cluster.ts';
+import { JSON_SHAPES } from '../harness/interfaces/json-shapes.ts';
+import { mismatches } from '../harness/interfaces/shape.ts';
+import { eventually, pause } from '../harness/until.ts';
 
 /** Groups that have live tests of their own: they make or change what one running cluster cannot be used for. */
 const ELSEWHERE = ['dev', 'serve', 'start', 'start-over'];
@@ -320,7 +320,7 @@ describe('the transcript of the whole command tree', function () {
 
   async function run(line: string, ...more: string[]) {
     // Imported as the program imports its commands, so that both have the same SeqError, whatever loads the tests.
-    const { runProgram } = await import('../../src/cli/program.js');
+    const { runProgram } = await import('../../src/cli/program.ts');
     let out = '';
     let talk = '';
     const output = { out: (text: string) => void (out += text), talk: (words: string) => void (talk += `${words}\n`) };
@@ -461,7 +461,7 @@ describe('the transcript of the whole command tree', function () {
   });
 
   it('alarm list shows an ORDER alarm and exits with 4 until alarm disarm', async () => {
-    const { SeqClient } = await import('../../src/client/client.js');
+    const { SeqClient } = await import('../../src/client/client.ts');
     await using client = await SeqClient.connect({ endpoints: [cluster.address] });
     // A caller that says it has seen more than was ever handed out.
     await client.next(42n, { floor: 2n ** 40n, timeoutMs: 500 }).catch(() => undefined);

@@ -1,5 +1,5 @@
-import { processOutput } from '../../src/cli/print/output.js';
-import { runProgram } from '../../src/cli/program.js';
+import { processOutput } from '../../src/cli/print/output.ts';
+import { runProgram } from '../../src/cli/program.ts';
 
 /**
  * Runs each argument as a command line, and prints its exit code. One process serves many, which saves their starts.

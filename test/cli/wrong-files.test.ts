@@ -5,8 +5,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { expect } from 'chai';
-import { MemorySeqServer } from '../../src/client/testing.js';
-import { projectRoot } from '../harness/project-root.js';
+import { MemorySeqServer } from '../../src/client/testing.ts';
+import { projectRoot } from '../harness/project-root.ts';
 
 const CHILD = join(projectRoot, 'dist', 'test', 'cli', 'wrong-files-child.js');
 const LOG_LINE = '{"level":30,"time":1,"msg":"served a request \u001b[2J\u009b2J"}\n';

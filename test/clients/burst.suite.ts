@@ -1,14 +1,14 @@
 import { expect } from 'chai';
-import { markdownTable, showFixed, showRounded } from '../harness/markdown.js';
-import { familyCpuSecondsOf } from '../harness/processes/process-figures.js';
-import type { Command } from '../harness/processes/run.js';
-import { skip } from '../harness/skip.js';
-import { pause, until } from '../harness/until.js';
-import { Burst, type BurstFigures, type BurstOptions, BurstNode } from './burst.js';
-import { buildOptimized, go } from './languages/go.js';
-import { java, javaCommand, QUICK_JVM } from './languages/java.js';
-import { HERE, prepare } from './languages/language.js';
-import { python, pythonCommand } from './languages/python.js';
+import { markdownTable, showFixed, showRounded } from '../harness/markdown.ts';
+import { familyCpuSecondsOf } from '../harness/processes/process-figures.ts';
+import type { Command } from '../harness/processes/run.ts';
+import { skip } from '../harness/skip.ts';
+import { pause, until } from '../harness/until.ts';
+import { Burst, type BurstFigures, type BurstOptions, BurstNode } from './burst.ts';
+import { buildOptimized, go } from './languages/go.ts';
+import { java, javaCommand, QUICK_JVM } from './languages/java.ts';
+import { HERE, prepare } from './languages/language.ts';
+import { python, pythonCommand } from './languages/python.ts';
 
 const LIMIT_MS = 900_000;
 const CALLER_COUNT = 1_000;

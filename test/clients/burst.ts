@@ -1,13 +1,13 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { SeqClient } from '../../src/client/client.js';
-import { freeServePort, SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.js';
-import { ca, leaf } from '../harness/fixtures/certificates.js';
-import { familyCpuSecondsOf } from '../harness/processes/process-figures.js';
-import type { Command } from '../harness/processes/run.js';
-import { makeScratch } from '../harness/scratch.js';
-import { pause } from '../harness/until.js';
-import { Program } from '../harness/processes/program.js';
+import { SeqClient } from '../../src/client/client.ts';
+import { freeServePort, SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.ts';
+import { ca, leaf } from '../harness/fixtures/certificates.ts';
+import { familyCpuSecondsOf } from '../harness/processes/process-figures.ts';
+import type { Command } from '../harness/processes/run.ts';
+import { makeScratch } from '../harness/scratch.ts';
+import { pause } from '../harness/until.ts';
+import { Program } from '../harness/processes/program.ts';
 
 const SAMPLE_EVERY_MS = 250;
 const OUTAGE_MS = 2_000;

@@ -1,12 +1,12 @@
 import { expect } from 'chai';
-import { markdownTable, showFixed } from '../harness/markdown.js';
-import { skip } from '../harness/skip.js';
-import { scaled } from '../harness/slowdown.js';
-import { pause, until } from '../harness/until.js';
-import { BurstNode } from './burst.js';
-import { ProxiedClient } from './connections.js';
-import { prepare } from './languages/language.js';
-import { LANGUAGES } from './languages.js';
+import { markdownTable, showFixed } from '../harness/markdown.ts';
+import { skip } from '../harness/skip.ts';
+import { scaled } from '../harness/slowdown.ts';
+import { pause, until } from '../harness/until.ts';
+import { BurstNode } from './burst.ts';
+import { ProxiedClient } from './connections.ts';
+import { prepare } from './languages/language.ts';
+import { LANGUAGES } from './languages.ts';
 
 const LIMIT_MS = 600_000;
 const CROWD_SIZE = 1_000;

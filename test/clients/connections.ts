@@ -1,12 +1,12 @@
 import { randomUUID } from 'node:crypto';
 import { readdirSync } from 'node:fs';
 import { expect } from 'chai';
-import { Proxy as TcpProxy } from '../harness/network/proxy.js';
-import { freePort } from '../harness/ports.js';
-import { pause } from '../harness/until.js';
-import type { BurstNode } from './burst.js';
-import type { ConnectingLibrary } from './languages/language.js';
-import { Program } from '../harness/processes/program.js';
+import { Proxy as TcpProxy } from '../harness/network/proxy.ts';
+import { freePort } from '../harness/ports.ts';
+import { pause } from '../harness/until.ts';
+import type { BurstNode } from './burst.ts';
+import type { ConnectingLibrary } from './languages/language.ts';
+import { Program } from '../harness/processes/program.ts';
 
 const HOST = '127.0.0.1';
 const TIMEOUT_MS = 50_000;

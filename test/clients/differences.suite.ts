@@ -1,16 +1,16 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { blocksOf } from '../harness/blocks.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { untilReady } from '../harness/cluster/fronted-clusters.js';
-import { encode, plain, RespClient, type Value } from '../harness/interfaces/resp.js';
-import { findProgram } from '../harness/processes/find-program.js';
-import { GuardedProcess } from '../harness/processes/guarded-process.js';
-import { type RedisServer, startRedis } from '../harness/processes/redis.js';
-import { projectRoot } from '../harness/project-root.js';
-import { until } from '../harness/until.js';
-import { skip } from '../harness/skip.js';
+import { blocksOf } from '../harness/blocks.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { untilReady } from '../harness/cluster/fronted-clusters.ts';
+import { encode, plain, RespClient, type Value } from '../harness/interfaces/resp.ts';
+import { findProgram } from '../harness/processes/find-program.ts';
+import { GuardedProcess } from '../harness/processes/guarded-process.ts';
+import { type RedisServer, startRedis } from '../harness/processes/redis.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { until } from '../harness/until.ts';
+import { skip } from '../harness/skip.ts';
 
 const LIMIT_MS = 120_000;
 const PAGE = readFileSync(join(projectRoot, 'docs/redis.md'), 'utf8');

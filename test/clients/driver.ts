@@ -1,4 +1,4 @@
-import { Program } from '../harness/processes/program.js';
+import { Program } from '../harness/processes/program.ts';
 
 /** An error that the library gave to its caller. */
 export class LibraryError extends Error {

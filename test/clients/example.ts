@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import type { Command, Env } from '../harness/processes/run.js';
-import { violation } from '../harness/violation.js';
-import { Program } from '../harness/processes/program.js';
+import type { Command, Env } from '../harness/processes/run.ts';
+import { violation } from '../harness/violation.ts';
+import { Program } from '../harness/processes/program.ts';
 
 /**
  * A run of one of the examples. They print `next N`, write each line of their input, and print `received N TEXT` for

@@ -1,6 +1,6 @@
 import { Redis, type RedisOptions } from 'ioredis';
-import { messageOf } from '../../src/base/errors.js';
-import { pause } from '../harness/until.js';
+import { messageOf } from '../../src/base/errors.ts';
+import { pause } from '../harness/until.ts';
 
 /**
  * The application of failover.ts: it prints one number after another. Its arguments are a key, the options of ioredis

@@ -2,8 +2,8 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { closeSync, mkdirSync, openSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { parseDurationMs } from '../../src/base/duration.js';
-import { pause } from '../harness/until.js';
+import { parseDurationMs } from '../../src/base/duration.ts';
+import { pause } from '../harness/until.ts';
 
 /** The default of systemd. */
 const RESTART_AFTER = '100ms';

@@ -2,21 +2,21 @@ import { appendFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { Redis } from 'ioredis';
-import type { SeqClient } from '../../src/client/client.js';
-import { AdminServiceService } from '../../src/rpc/gen/seqsvr/v1/admin.js';
+import type { SeqClient } from '../../src/client/client.ts';
+import { AdminServiceService } from '../../src/rpc/gen/seqsvr/v1/admin.ts';
 import {
   certificateFlags,
   certificateIn,
   openChannels,
   readCertificate,
-} from '../harness/cluster/init-certificates.js';
-import { PROGRAM } from '../harness/cluster/node-process.js';
-import { freeServePort, SERVE_OFFSETS } from '../harness/cluster/served-node.js';
-import { freeBasePort, freePorts } from '../harness/ports.js';
-import { run } from '../harness/processes/run.js';
-import { until } from '../harness/until.js';
-import { UnitService } from './failover-service.js';
-import { type Site, TUNED } from './failover-systems.js';
+} from '../harness/cluster/init-certificates.ts';
+import { PROGRAM } from '../harness/cluster/node-process.ts';
+import { freeServePort, SERVE_OFFSETS } from '../harness/cluster/served-node.ts';
+import { freeBasePort, freePorts } from '../harness/ports.ts';
+import { run } from '../harness/processes/run.ts';
+import { until } from '../harness/until.ts';
+import { UnitService } from './failover-service.ts';
+import { type Site, TUNED } from './failover-systems.ts';
 
 /** The time limit of one attempt, as in the Node client. */
 const ATTEMPT_MS = 1_000;

@@ -1,13 +1,13 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Redis, type RedisOptions } from 'ioredis';
-import { optional } from '../../src/base/errors.js';
-import { GuardedProcess } from '../harness/processes/guarded-process.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import type { Network } from '../harness/network/network.js';
-import { portOf } from '../harness/ports.js';
-import { until } from '../harness/until.js';
-import { keysOf } from '../harness/cluster/fronted-clusters.js';
+import { optional } from '../../src/base/errors.ts';
+import { GuardedProcess } from '../harness/processes/guarded-process.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import type { Network } from '../harness/network/network.ts';
+import { portOf } from '../harness/ports.ts';
+import { until } from '../harness/until.ts';
+import { keysOf } from '../harness/cluster/fronted-clusters.ts';
 
 export const HOSTS = ['host-1', 'host-2', 'host-3'] as const;
 const REDIS_PORT = 6_379;

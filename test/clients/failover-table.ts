@@ -1,12 +1,12 @@
 import { mkdtempSync } from 'node:fs';
 import { join } from 'node:path';
-import { PROGRAM } from '../harness/cluster/node-process.js';
-import { markdownTable, showFixed } from '../harness/markdown.js';
-import { cpuMicrosOf } from '../harness/processes/process-figures.js';
-import { hasTool } from '../harness/processes/tools.js';
-import { pause, until } from '../harness/until.js';
-import { violation } from '../harness/violation.js';
-import { etcdSide, type Layout, type LocalSite, sentinelSide, seqsvrSide, type Side } from './failover-sides.js';
+import { PROGRAM } from '../harness/cluster/node-process.ts';
+import { markdownTable, showFixed } from '../harness/markdown.ts';
+import { cpuMicrosOf } from '../harness/processes/process-figures.ts';
+import { hasTool } from '../harness/processes/tools.ts';
+import { pause, until } from '../harness/until.ts';
+import { violation } from '../harness/violation.ts';
+import { etcdSide, type Layout, type LocalSite, sentinelSide, seqsvrSide, type Side } from './failover-sides.ts';
 
 const LIMIT_MS = 120_000;
 const PACE_MS = 25;

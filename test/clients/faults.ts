@@ -1,11 +1,11 @@
-import { messageOf } from '../../src/base/errors.js';
-import type { TestCluster } from '../harness/cluster/cluster.js';
-import { untilReady } from '../harness/cluster/fronted-clusters.js';
-import type { History } from '../harness/history/history.js';
-import { pause } from '../harness/until.js';
-import { violation } from '../harness/violation.js';
-import { type Driver, LibraryError } from './driver.js';
-import type { Example } from './example.js';
+import { messageOf } from '../../src/base/errors.ts';
+import type { TestCluster } from '../harness/cluster/cluster.ts';
+import { untilReady } from '../harness/cluster/fronted-clusters.ts';
+import type { History } from '../harness/history/history.ts';
+import { pause } from '../harness/until.ts';
+import { violation } from '../harness/violation.ts';
+import { type Driver, LibraryError } from './driver.ts';
+import type { Example } from './example.ts';
 
 const PACE_MS = 20;
 const PIPELINE_ROUNDS = 3;

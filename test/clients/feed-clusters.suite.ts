@@ -1,14 +1,14 @@
 import { expect } from 'chai';
-import { messageOf } from '../../src/base/errors.js';
-import { SeqClient } from '../../src/client/client.js';
-import { type ClusterOptions, TestCluster } from '../harness/cluster/cluster.js';
-import { type Backend, type Cursors, namesOf, outcomeOf, Scene } from '../harness/feed/scene.js';
-import { after as cursorsAfter, rowsById, SYNC_MANY_SCENARIOS } from '../harness/feed/sync-many-scenarios.js';
-import { PREVIOUS_RELEASE, releasedOrSkip } from '../harness/releases/released.js';
-import { scaled } from '../harness/slowdown.js';
-import { until } from '../harness/until.js';
-import { violation } from '../harness/violation.js';
-import { buildFeedDrivers, startBackends } from './feed/backends.js';
+import { messageOf } from '../../src/base/errors.ts';
+import { SeqClient } from '../../src/client/client.ts';
+import { type ClusterOptions, TestCluster } from '../harness/cluster/cluster.ts';
+import { type Backend, type Cursors, namesOf, outcomeOf, Scene } from '../harness/feed/scene.ts';
+import { after as cursorsAfter, rowsById, SYNC_MANY_SCENARIOS } from '../harness/feed/sync-many-scenarios.ts';
+import { PREVIOUS_RELEASE, releasedOrSkip } from '../harness/releases/released.ts';
+import { scaled } from '../harness/slowdown.ts';
+import { until } from '../harness/until.ts';
+import { violation } from '../harness/violation.ts';
+import { buildFeedDrivers, startBackends } from './feed/backends.ts';
 
 const LIMIT_MS = 900_000;
 /** The takeover must outlast several calls, in each of which a gateway or a client waits for the owner. */

@@ -1,13 +1,13 @@
 import { expect } from 'chai';
-import { SeqClient } from '../../src/client/client.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { runRandomTraffic } from '../harness/feed/random-traffic.js';
-import { type Backend, outcomeOf, Scene } from '../harness/feed/scene.js';
-import { markdownTable } from '../harness/markdown.js';
-import { scaled } from '../harness/slowdown.js';
-import { pause } from '../harness/until.js';
-import { buildFeedDrivers, startBackends } from './feed/backends.js';
-import { LOADS, measureCosts } from './feed/gap-costs.js';
+import { SeqClient } from '../../src/client/client.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { runRandomTraffic } from '../harness/feed/random-traffic.ts';
+import { type Backend, outcomeOf, Scene } from '../harness/feed/scene.ts';
+import { markdownTable } from '../harness/markdown.ts';
+import { scaled } from '../harness/slowdown.ts';
+import { pause } from '../harness/until.ts';
+import { buildFeedDrivers, startBackends } from './feed/backends.ts';
+import { LOADS, measureCosts } from './feed/gap-costs.ts';
 
 const LIMIT_MS = 900_000;
 const OUTAGE_LIMIT_MS = 60_000;

@@ -1,17 +1,17 @@
-import { systemClock } from '../../src/base/clock.js';
-import { messageOf } from '../../src/base/errors.js';
-import { SeqClient } from '../../src/client/client.js';
-import { TIMEOUT_MAX_MS } from '../../src/client/options.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { KEY_SCENARIOS } from '../harness/feed/fault-scenarios.js';
-import { mappedCounterOf, openNodeFeed } from '../harness/feed/node-feed.js';
-import { FEED_SCENARIOS } from '../harness/feed/scenarios.js';
-import { type Backend, Scene } from '../harness/feed/scene.js';
-import { skip } from '../harness/skip.js';
-import { scaled } from '../harness/slowdown.js';
-import { DrivenFeed } from './feed/driver.js';
-import { LANGUAGES } from './languages.js';
-import { Library } from './library.js';
+import { systemClock } from '../../src/base/clock.ts';
+import { messageOf } from '../../src/base/errors.ts';
+import { SeqClient } from '../../src/client/client.ts';
+import { TIMEOUT_MAX_MS } from '../../src/client/options.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { KEY_SCENARIOS } from '../harness/feed/fault-scenarios.ts';
+import { mappedCounterOf, openNodeFeed } from '../harness/feed/node-feed.ts';
+import { FEED_SCENARIOS } from '../harness/feed/scenarios.ts';
+import { type Backend, Scene } from '../harness/feed/scene.ts';
+import { skip } from '../harness/skip.ts';
+import { scaled } from '../harness/slowdown.ts';
+import { DrivenFeed } from './feed/driver.ts';
+import { LANGUAGES } from './languages.ts';
+import { Library } from './library.ts';
 
 const LIMIT_MS = 900_000;
 /** The longest scenario first advances a counter to 2^53, which takes 8,192 commits. */

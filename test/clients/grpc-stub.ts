@@ -1,8 +1,8 @@
 import { cpSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { blocksOf } from '../harness/blocks.js';
-import { projectRoot } from '../harness/project-root.js';
-import { run } from '../harness/processes/run.js';
+import { blocksOf } from '../harness/blocks.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { run } from '../harness/processes/run.ts';
 
 const DEBIAN_PYTHON = '/usr/bin/python3';
 

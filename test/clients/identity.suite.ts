@@ -1,13 +1,13 @@
 import { join } from 'node:path';
-import { messageOf } from '../../src/base/errors.js';
-import type { Command } from '../harness/processes/run.js';
-import { projectRoot } from '../harness/project-root.js';
-import { skip } from '../harness/skip.js';
-import { Application, type Client } from './identity/application.js';
-import { CHOICES, replacements, type Scenario } from './identity/scenarios.js';
-import { type Servers, type Stops, startServers } from './identity/servers.js';
-import type { Language } from './languages/language.js';
-import { LANGUAGES } from './languages.js';
+import { messageOf } from '../../src/base/errors.ts';
+import type { Command } from '../harness/processes/run.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { skip } from '../harness/skip.ts';
+import { Application, type Client } from './identity/application.ts';
+import { CHOICES, replacements, type Scenario } from './identity/scenarios.ts';
+import { type Servers, type Stops, startServers } from './identity/servers.ts';
+import type { Language } from './languages/language.ts';
+import { LANGUAGES } from './languages.ts';
 
 const LIMIT_MS = 900_000;
 /** Scenarios mostly wait for a client to give up, so several run at once. */

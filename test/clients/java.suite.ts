@@ -1,13 +1,13 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { messageOf } from '../../src/base/errors.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { run } from '../harness/processes/run.js';
-import { projectRoot } from '../harness/project-root.js';
-import { skip } from '../harness/skip.js';
-import { copyProject, java, maven, MAVEN_CLASS_PATH, QUICK_JVM } from './languages/java.js';
-import { HERE, LIBRARIES } from './languages/language.js';
+import { messageOf } from '../../src/base/errors.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { run } from '../harness/processes/run.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { skip } from '../harness/skip.ts';
+import { copyProject, java, maven, MAVEN_CLASS_PATH, QUICK_JVM } from './languages/java.ts';
+import { HERE, LIBRARIES } from './languages/language.ts';
 
 const LIMIT_MS = 900_000;
 const VERSIONS = [

@@ -1,10 +1,10 @@
 import { join } from 'node:path';
-import { type Env, run } from '../harness/processes/run.js';
-import { go } from './languages/go.js';
-import { java, QUICK_JVM } from './languages/java.js';
-import { HERE, type Language } from './languages/language.js';
-import { node } from './languages/node.js';
-import { python } from './languages/python.js';
+import { type Env, run } from '../harness/processes/run.ts';
+import { go } from './languages/go.ts';
+import { java, QUICK_JVM } from './languages/java.ts';
+import { HERE, type Language } from './languages/language.ts';
+import { node } from './languages/node.ts';
+import { python } from './languages/python.ts';
 
 export const LANGUAGES: readonly Language[] = [node(), python(), go(), java(), php(), ruby()];
 

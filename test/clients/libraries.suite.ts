@@ -1,20 +1,20 @@
 import { expect } from 'chai';
-import { messageOf } from '../../src/base/errors.js';
-import { SeqClient } from '../../src/client/client.js';
-import { DEFAULT_WRITE_TIMEOUT_MS, stableAfterMsOf } from '../../src/model/stable.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { startBalancerOfAllPorts } from '../harness/cluster/balancers.js';
-import { keysOf, TlsCluster } from '../harness/cluster/fronted-clusters.js';
-import { freePorts, portOf } from '../harness/ports.js';
-import { findProgram } from '../harness/processes/find-program.js';
-import type { Command, Env } from '../harness/processes/run.js';
-import { pause, until } from '../harness/until.js';
-import { skip } from '../harness/skip.js';
-import { violation } from '../harness/violation.js';
-import { NODE_FAULTS, strikeNode } from './faults.js';
-import { holdFirstReservation } from './hold-reservation.js';
-import { LANGUAGES, trustIn } from './languages.js';
-import { Library, PROMPT_MS } from './library.js';
+import { messageOf } from '../../src/base/errors.ts';
+import { SeqClient } from '../../src/client/client.ts';
+import { DEFAULT_WRITE_TIMEOUT_MS, stableAfterMsOf } from '../../src/model/stable.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { startBalancerOfAllPorts } from '../harness/cluster/balancers.ts';
+import { keysOf, TlsCluster } from '../harness/cluster/fronted-clusters.ts';
+import { freePorts, portOf } from '../harness/ports.ts';
+import { findProgram } from '../harness/processes/find-program.ts';
+import type { Command, Env } from '../harness/processes/run.ts';
+import { pause, until } from '../harness/until.ts';
+import { skip } from '../harness/skip.ts';
+import { violation } from '../harness/violation.ts';
+import { NODE_FAULTS, strikeNode } from './faults.ts';
+import { holdFirstReservation } from './hold-reservation.ts';
+import { LANGUAGES, trustIn } from './languages.ts';
+import { Library, PROMPT_MS } from './library.ts';
 
 const SETUP_LIMIT_MS = 900_000;
 /** Outlasts a process's start, and an outage with the write timeout after it. */

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import type { Command, Env } from '../harness/processes/run.js';
-import { until } from '../harness/until.js';
-import { violation } from '../harness/violation.js';
-import { Program } from '../harness/processes/program.js';
+import type { Command, Env } from '../harness/processes/run.ts';
+import { until } from '../harness/until.ts';
+import { violation } from '../harness/violation.ts';
+import { Program } from '../harness/processes/program.ts';
 
 /** Far above a step on a busy machine, and far below the 12 s for which an open reservation holds its readers. */
 export const PROMPT_MS = 6_000;

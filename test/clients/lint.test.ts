@@ -1,6 +1,6 @@
-import { messageOf } from '../../src/base/errors.js';
-import { skip } from '../harness/skip.js';
-import { LANGUAGES } from './languages.js';
+import { messageOf } from '../../src/base/errors.ts';
+import { skip } from '../harness/skip.ts';
+import { LANGUAGES } from './languages.ts';
 
 const LIMIT_MS = 900_000;
 

@@ -2,8 +2,8 @@ import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import Mocha from 'mocha';
-import { messageOf } from '../../src/base/errors.js';
-import { projectRoot } from '../harness/project-root.js';
+import { messageOf } from '../../src/base/errors.ts';
+import { projectRoot } from '../harness/project-root.ts';
 
 const USAGE = `npm run test:clients -- [--short | --only TEXT | --except TEXT] [--suite NAME]
 

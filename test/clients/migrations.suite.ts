@@ -1,17 +1,17 @@
 import { cpSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { expect } from 'chai';
-import { messageOf } from '../../src/base/errors.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { Database } from '../harness/processes/mark-database.js';
-import { type Command, run } from '../harness/processes/run.js';
-import { type SqlServer, startSqlServer } from '../harness/processes/sql-server.js';
-import { projectRoot } from '../harness/project-root.js';
-import { makeScratch } from '../harness/scratch.js';
-import { skip } from '../harness/skip.js';
-import { violation } from '../harness/violation.js';
-import { HERE } from './languages/language.js';
-import { buildMigrations, python } from './languages/python.js';
+import { messageOf } from '../../src/base/errors.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { Database } from '../harness/processes/mark-database.ts';
+import { type Command, run } from '../harness/processes/run.ts';
+import { type SqlServer, startSqlServer } from '../harness/processes/sql-server.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { makeScratch } from '../harness/scratch.ts';
+import { skip } from '../harness/skip.ts';
+import { violation } from '../harness/violation.ts';
+import { HERE } from './languages/language.ts';
+import { buildMigrations, python } from './languages/python.ts';
 
 const LIMIT_MS = 900_000;
 const COPIED = ['docs/mark.md', 'examples/fence/mark-mysql.json', 'examples/fence/mark-postgresql.json'];

@@ -1,15 +1,15 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { messageOf } from '../../src/base/errors.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { untilReady } from '../harness/cluster/fronted-clusters.js';
-import { RespClient } from '../harness/interfaces/resp.js';
-import { run } from '../harness/processes/run.js';
-import { projectRoot } from '../harness/project-root.js';
-import { skip } from '../harness/skip.js';
-import { violation } from '../harness/violation.js';
-import { LANGUAGES } from './languages.js';
+import { messageOf } from '../../src/base/errors.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { untilReady } from '../harness/cluster/fronted-clusters.ts';
+import { RespClient } from '../harness/interfaces/resp.ts';
+import { run } from '../harness/processes/run.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { skip } from '../harness/skip.ts';
+import { violation } from '../harness/violation.ts';
+import { LANGUAGES } from './languages.ts';
 
 const LIMIT_MS = 600_000;
 /** The lines of the page that hold this number seed their counter with it. */

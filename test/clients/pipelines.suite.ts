@@ -1,16 +1,16 @@
 import { expect } from 'chai';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { times } from '../harness/feed/scene.js';
-import { Program } from '../harness/processes/program.js';
-import type { Command } from '../harness/processes/run.js';
-import { projectRoot } from '../harness/project-root.js';
-import { BEFORE_PIPELINES, buildGoProgram, buildPythonProgram } from '../harness/releases/library-programs.js';
-import { releasedProgram, RELEASES, sourceOf } from '../harness/releases/released.js';
-import { makeScratch } from '../harness/scratch.js';
-import { skip } from '../harness/skip.js';
-import { scaled } from '../harness/slowdown.js';
-import { until } from '../harness/until.js';
-import { violation } from '../harness/violation.js';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { times } from '../harness/feed/scene.ts';
+import { Program } from '../harness/processes/program.ts';
+import type { Command } from '../harness/processes/run.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { BEFORE_PIPELINES, buildGoProgram, buildPythonProgram } from '../harness/releases/library-programs.ts';
+import { releasedProgram, RELEASES, sourceOf } from '../harness/releases/released.ts';
+import { makeScratch } from '../harness/scratch.ts';
+import { skip } from '../harness/skip.ts';
+import { scaled } from '../harness/slowdown.ts';
+import { until } from '../harness/until.ts';
+import { violation } from '../harness/violation.ts';
 
 const LIMIT_MS = 600_000;
 /** Outlasts an outage, and the write timeout after it. */

@@ -1,13 +1,13 @@
 import { expect } from 'chai';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { startPrimaryBalancer } from '../harness/cluster/balancers.js';
-import { History } from '../harness/history/history.js';
-import { findProgram } from '../harness/processes/find-program.js';
-import { skip } from '../harness/skip.js';
-import { pause } from '../harness/until.js';
-import { Driver } from './driver.js';
-import { Caller, workThrough } from './faults.js';
-import { LANGUAGES } from './languages.js';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { startPrimaryBalancer } from '../harness/cluster/balancers.ts';
+import { History } from '../harness/history/history.ts';
+import { findProgram } from '../harness/processes/find-program.ts';
+import { skip } from '../harness/skip.ts';
+import { pause } from '../harness/until.ts';
+import { Driver } from './driver.ts';
+import { Caller, workThrough } from './faults.ts';
+import { LANGUAGES } from './languages.ts';
 
 /** HAProxy notices the new active node within 2 s, and the standby closes connections 9 s later. */
 const MOVED_MS = 14_000;

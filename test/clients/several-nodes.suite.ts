@@ -1,17 +1,17 @@
 import { expect } from 'chai';
-import { messageOf } from '../../src/base/errors.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { TlsCluster } from '../harness/cluster/fronted-clusters.js';
-import { freePorts } from '../harness/ports.js';
-import type { Command, Env } from '../harness/processes/run.js';
-import { skip } from '../harness/skip.js';
-import { scaled } from '../harness/slowdown.js';
-import { until } from '../harness/until.js';
-import { violation } from '../harness/violation.js';
-import { NODE_FAULTS, strikeNode, type Worker, workThrough } from './faults.js';
-import { LANGUAGES, trustIn } from './languages.js';
-import { Library, type LibraryCall } from './library.js';
-import { Tap } from './tap.js';
+import { messageOf } from '../../src/base/errors.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { TlsCluster } from '../harness/cluster/fronted-clusters.ts';
+import { freePorts } from '../harness/ports.ts';
+import type { Command, Env } from '../harness/processes/run.ts';
+import { skip } from '../harness/skip.ts';
+import { scaled } from '../harness/slowdown.ts';
+import { until } from '../harness/until.ts';
+import { violation } from '../harness/violation.ts';
+import { NODE_FAULTS, strikeNode, type Worker, workThrough } from './faults.ts';
+import { LANGUAGES, trustIn } from './languages.ts';
+import { Library, type LibraryCall } from './library.ts';
+import { Tap } from './tap.ts';
 
 const SETUP_LIMIT_MS = 900_000;
 /** Outlasts a process's start, and an outage with the write timeout after it. */

@@ -1,6 +1,6 @@
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
-import { portOf } from '../harness/ports.js';
+import { portOf } from '../harness/ports.ts';
 
 const COMMAND_NAME = /\*\d+\r\n\$\d+\r\n([\w.]+)\r\n/g;
 

@@ -1,15 +1,15 @@
 import { randomUUID } from 'node:crypto';
 import { expect } from 'chai';
-import { messageOf } from '../../src/base/errors.js';
-import { SeqClient } from '../../src/client/client.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { skip } from '../harness/skip.js';
-import { until } from '../harness/until.js';
-import { violation } from '../harness/violation.js';
-import { LANGUAGES } from './languages.js';
-import { Library } from './library.js';
-import { play, ScriptedTransaction } from './transactions/driver.js';
-import { RETRIES, SCENARIOS, type Scene, WRITE_TIMEOUT_MS } from './transactions/scenarios.js';
+import { messageOf } from '../../src/base/errors.ts';
+import { SeqClient } from '../../src/client/client.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { skip } from '../harness/skip.ts';
+import { until } from '../harness/until.ts';
+import { violation } from '../harness/violation.ts';
+import { LANGUAGES } from './languages.ts';
+import { Library } from './library.ts';
+import { play, ScriptedTransaction } from './transactions/driver.ts';
+import { RETRIES, SCENARIOS, type Scene, WRITE_TIMEOUT_MS } from './transactions/scenarios.ts';
 
 const LIMIT_MS = 900_000;
 const PATIENT_MS = 60_000;

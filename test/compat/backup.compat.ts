@@ -1,14 +1,14 @@
 import { mkdirSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { SeqClient } from '../../src/client/client.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { PROGRAM } from '../harness/cluster/node-process.js';
-import { projectRoot } from '../harness/project-root.js';
-import { describePreviousRelease, releasedOrSkip } from '../harness/releases/released.js';
-import { Seqctl } from '../harness/releases/seqctl.js';
-import { violation } from '../harness/violation.js';
-import { expectOwnCeilings, LARGE_SEQ } from './own-ceilings.js';
+import { SeqClient } from '../../src/client/client.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { PROGRAM } from '../harness/cluster/node-process.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { describePreviousRelease, releasedOrSkip } from '../harness/releases/released.ts';
+import { Seqctl } from '../harness/releases/seqctl.ts';
+import { violation } from '../harness/violation.ts';
+import { expectOwnCeilings, LARGE_SEQ } from './own-ceilings.ts';
 
 const HOME = { firstUid: 0, lastUid: 1_199, uidsPerSection: 100 };
 const OTHER = { firstUid: 1_200, lastUid: 2_399, uidsPerSection: 100 };

@@ -1,7 +1,7 @@
-import { EXIT } from '../../src/daemon/exit.js';
-import type { Shape } from '../harness/interfaces/json-shapes.js';
-import { mismatches } from '../harness/interfaces/shape.js';
-import type { Told } from '../harness/releases/seqctl.js';
+import { EXIT } from '../../src/daemon/exit.ts';
+import type { Shape } from '../harness/interfaces/json-shapes.ts';
+import { mismatches } from '../harness/interfaces/shape.ts';
+import type { Told } from '../harness/releases/seqctl.ts';
 
 /** A command line of seqctl, tried by one version on nodes of the other. */
 export interface Step {

@@ -1,17 +1,17 @@
 import { readFileSync, renameSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import * as currentClient from '../../src/client/client.js';
-import { messageOf } from '../../src/base/errors.js';
-import { checkHistory } from '../../src/verify/check-history.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { History } from '../harness/history/history.js';
-import { PROGRAM } from '../harness/cluster/node-process.js';
-import { lastSeqsOf, since } from '../harness/history/history-figures.js';
-import { CallLoad, ONE_CALLER_EACH } from '../harness/load/call-load.js';
-import { until } from '../harness/until.js';
-import { projectRoot } from '../harness/project-root.js';
-import { figure } from '../harness/figure.js';
+import * as currentClient from '../../src/client/client.ts';
+import { messageOf } from '../../src/base/errors.ts';
+import { checkHistory } from '../../src/verify/check-history.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { History } from '../harness/history/history.ts';
+import { PROGRAM } from '../harness/cluster/node-process.ts';
+import { lastSeqsOf, since } from '../harness/history/history-figures.ts';
+import { CallLoad, ONE_CALLER_EACH } from '../harness/load/call-load.ts';
+import { until } from '../harness/until.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { figure } from '../harness/figure.ts';
 import {
   MIGRATED_LEVEL,
   clientOf,
@@ -22,12 +22,12 @@ import {
   type Release,
   type Released,
   releasedOrSkip,
-} from '../harness/releases/released.js';
-import { Seqctl } from '../harness/releases/seqctl.js';
-import { markViolations, violation } from '../harness/violation.js';
-import { expectOwnCeilings, LARGE_SEQ } from './own-ceilings.js';
-import { operate } from './usage.js';
-import { type Decision, decisionsOf, viewOf, type ClusterView } from './view.js';
+} from '../harness/releases/released.ts';
+import { Seqctl } from '../harness/releases/seqctl.ts';
+import { markViolations, violation } from '../harness/violation.ts';
+import { expectOwnCeilings, LARGE_SEQ } from './own-ceilings.ts';
+import { operate } from './usage.ts';
+import { type Decision, decisionsOf, viewOf, type ClusterView } from './view.ts';
 
 const SECTIONS = 12;
 const UIDS_PER_SECTION = 100;

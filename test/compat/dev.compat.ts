@@ -2,10 +2,10 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import * as currentClient from '../../src/client/client.js';
-import { startDevCluster } from '../harness/cluster/dev-cluster.js';
-import { PROGRAM } from '../harness/cluster/node-process.js';
-import { figure } from '../harness/figure.js';
+import * as currentClient from '../../src/client/client.ts';
+import { startDevCluster } from '../harness/cluster/dev-cluster.ts';
+import { PROGRAM } from '../harness/cluster/node-process.ts';
+import { figure } from '../harness/figure.ts';
 import {
   clientOf,
   describeEachRelease,
@@ -13,8 +13,8 @@ import {
   PREVIOUS_RELEASE,
   type Released,
   releasedOrSkip,
-} from '../harness/releases/released.js';
-import { expectSeq } from '../harness/expect-seq.js';
+} from '../harness/releases/released.ts';
+import { expectSeq } from '../harness/expect-seq.ts';
 
 const UIDS = [0n, 42n, 4_294_967_295n];
 const CALLS = 20;

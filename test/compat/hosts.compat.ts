@@ -2,13 +2,13 @@ import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:f
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { PROGRAM } from '../harness/cluster/node-process.js';
-import { SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.js';
-import { expectSeq } from '../harness/expect-seq.js';
-import { RespClient } from '../harness/interfaces/resp.js';
-import { freeBasePort } from '../harness/ports.js';
-import { run } from '../harness/processes/run.js';
-import { projectRoot } from '../harness/project-root.js';
+import { PROGRAM } from '../harness/cluster/node-process.ts';
+import { SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.ts';
+import { expectSeq } from '../harness/expect-seq.ts';
+import { RespClient } from '../harness/interfaces/resp.ts';
+import { freeBasePort } from '../harness/ports.ts';
+import { run } from '../harness/processes/run.ts';
+import { projectRoot } from '../harness/project-root.ts';
 import {
   describeEachRelease,
   isAtLeast,
@@ -16,9 +16,9 @@ import {
   type Release,
   type Released,
   releasedOrSkip,
-} from '../harness/releases/released.js';
-import { eventually } from '../harness/until.js';
-import { violation } from '../harness/violation.js';
+} from '../harness/releases/released.ts';
+import { eventually } from '../harness/until.ts';
+import { violation } from '../harness/violation.ts';
 
 /** How far the admin ports of a bundle lie above the port of `serve`. Its other ports are the same. */
 const ADMIN_OFFSETS = [101, 121];

@@ -1,12 +1,12 @@
 import { expect } from 'chai';
-import { messageOf } from '../../src/base/errors.js';
-import { SeqClient } from '../../src/client/client.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { PROGRAM } from '../harness/cluster/node-process.js';
-import { expectSeq } from '../harness/expect-seq.js';
-import { projectRoot } from '../harness/project-root.js';
-import { describeEachRelease, hasKeys, type Release, releasedOrSkip } from '../harness/releases/released.js';
-import { Seqctl } from '../harness/releases/seqctl.js';
+import { messageOf } from '../../src/base/errors.ts';
+import { SeqClient } from '../../src/client/client.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { PROGRAM } from '../harness/cluster/node-process.ts';
+import { expectSeq } from '../harness/expect-seq.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { describeEachRelease, hasKeys, type Release, releasedOrSkip } from '../harness/releases/released.ts';
+import { Seqctl } from '../harness/releases/seqctl.ts';
 
 const GEOMETRY = { firstUid: 0, lastUid: 1_199, uidsPerSection: 100 };
 const UID = 100n;

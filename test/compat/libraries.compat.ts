@@ -4,17 +4,17 @@ import { type AddressInfo, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { messageOf } from '../../src/base/errors.js';
-import { splitAddress } from '../../src/model/address.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { PROGRAM } from '../harness/cluster/node-process.js';
-import { type Command, run } from '../harness/processes/run.js';
-import { need } from '../harness/processes/tools.js';
-import { projectRoot } from '../harness/project-root.js';
-import { describePreviousRelease, type Release, type Released, releasedOrSkip } from '../harness/releases/released.js';
-import { scaled } from '../harness/slowdown.js';
-import { pause } from '../harness/until.js';
-import { LANGUAGES } from './programs/languages.js';
+import { messageOf } from '../../src/base/errors.ts';
+import { splitAddress } from '../../src/model/address.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { PROGRAM } from '../harness/cluster/node-process.ts';
+import { type Command, run } from '../harness/processes/run.ts';
+import { need } from '../harness/processes/tools.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { describePreviousRelease, type Release, type Released, releasedOrSkip } from '../harness/releases/released.ts';
+import { scaled } from '../harness/slowdown.ts';
+import { pause } from '../harness/until.ts';
+import { LANGUAGES } from './programs/languages.ts';
 
 /** Two builds with their downloads, and the runs. */
 const CASE_LIMIT_MS = 1_200_000;

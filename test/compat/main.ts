@@ -2,9 +2,9 @@ import { spawn } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { messageOf } from '../../src/base/errors.js';
-import { projectRoot } from '../harness/project-root.js';
-import { RELEASE_VARIABLE, releasedProgram, RELEASES, sourceOf } from '../harness/releases/released.js';
+import { messageOf } from '../../src/base/errors.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { RELEASE_VARIABLE, releasedProgram, RELEASES, sourceOf } from '../harness/releases/released.ts';
 
 const USAGE = `npm run compat -- [--release VERSION] [--files NAME,...] [--only TEXT | --short] [--sections N]
 

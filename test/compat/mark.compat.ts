@@ -1,16 +1,16 @@
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { Database, FENCE_FOLDER, insert, outcomeOf, raise, tryRaise } from '../harness/processes/mark-database.js';
-import type { Product, SqlPool } from '../harness/processes/sql-pool.js';
-import { type SqlServer, startSqlServer } from '../harness/processes/sql-server.js';
+import { Database, FENCE_FOLDER, insert, outcomeOf, raise, tryRaise } from '../harness/processes/mark-database.ts';
+import type { Product, SqlPool } from '../harness/processes/sql-pool.ts';
+import { type SqlServer, startSqlServer } from '../harness/processes/sql-server.ts';
 import {
   describeEachRelease,
   isAtLeast,
   PREVIOUS_RELEASE,
   type Release,
   releasedOrSkip,
-} from '../harness/releases/released.js';
-import { skip } from '../harness/skip.js';
+} from '../harness/releases/released.ts';
+import { skip } from '../harness/skip.ts';
 
 const CASE_LIMIT_MS = 120_000;
 

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import type { SeqClient } from '../../src/client/client.js';
-import { violation } from '../harness/violation.js';
+import type { SeqClient } from '../../src/client/client.ts';
+import { violation } from '../harness/violation.ts';
 
 /** A key that is advanced to this gets a ceiling of its own, from cluster level 3 on. */
 export const LARGE_SEQ = 10n ** 12n;

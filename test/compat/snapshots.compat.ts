@@ -1,18 +1,18 @@
 import { renameSync } from 'node:fs';
 import { expect } from 'chai';
-import { SeqClient } from '../../src/client/client.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { projectRoot } from '../harness/project-root.js';
+import { SeqClient } from '../../src/client/client.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { projectRoot } from '../harness/project-root.ts';
 import {
   MIGRATED_LEVEL,
   describeEachRelease,
   type Release,
   releasedOrSkip,
   RELEASES,
-} from '../harness/releases/released.js';
-import { Seqctl } from '../harness/releases/seqctl.js';
-import { violation } from '../harness/violation.js';
-import { LARGE_SEQ } from './own-ceilings.js';
+} from '../harness/releases/released.ts';
+import { Seqctl } from '../harness/releases/seqctl.ts';
+import { violation } from '../harness/violation.ts';
+import { LARGE_SEQ } from './own-ceilings.ts';
 
 const LAYOUT = { stores: 1, allocs: 1, storeConfig: { geometry: { firstUid: 0, lastUid: 199, uidsPerSection: 100 } } };
 /** The last release whose stores rewrote their state for a seqctl of a lower cluster level. */

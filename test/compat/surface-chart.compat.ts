@@ -3,11 +3,11 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { parse, parseAllDocuments } from 'yaml';
-import { figure } from '../harness/figure.js';
-import { need, run } from '../harness/processes/tools.js';
-import { projectRoot } from '../harness/project-root.js';
-import { describePreviousRelease, type Release, releasedOrSkip } from '../harness/releases/released.js';
-import { BASE, CHANGES, type Values } from './surface/chart-values.js';
+import { figure } from '../harness/figure.ts';
+import { need, run } from '../harness/processes/tools.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { describePreviousRelease, type Release, releasedOrSkip } from '../harness/releases/released.ts';
+import { BASE, CHANGES, type Values } from './surface/chart-values.ts';
 
 const CHART = join('deploy', 'helm', 'seqsvr');
 /** The checksum of the config files changes with every key that a later release adds. */

@@ -14,13 +14,13 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { promisify } from 'node:util';
 import { expect } from 'chai';
-import { projectRoot } from '../harness/project-root.js';
-import { figure } from '../harness/figure.js';
-import { describePreviousRelease, type Released, releasedOrSkip } from '../harness/releases/released.js';
-import { Seqctl } from '../harness/releases/seqctl.js';
-import { expectOnlyIntended, withUpgradeSteps } from './breaks.js';
-import { installClientPackage, manifestOf } from './surface/client-package.js';
-import { type Edit, entriesOf, exportedTypes, writeTypings } from './surface/typings.js';
+import { projectRoot } from '../harness/project-root.ts';
+import { figure } from '../harness/figure.ts';
+import { describePreviousRelease, type Released, releasedOrSkip } from '../harness/releases/released.ts';
+import { Seqctl } from '../harness/releases/seqctl.ts';
+import { expectOnlyIntended, withUpgradeSteps } from './breaks.ts';
+import { installClientPackage, manifestOf } from './surface/client-package.ts';
+import { type Edit, entriesOf, exportedTypes, writeTypings } from './surface/typings.ts';
 
 const run = promisify(execFile);
 

@@ -5,17 +5,17 @@ import { type AddressInfo, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { projectRoot } from '../harness/project-root.js';
-import { PROGRAM } from '../harness/cluster/node-process.js';
-import { freeServePort, ServedNode } from '../harness/cluster/served-node.js';
-import { until } from '../harness/until.js';
-import { figure } from '../harness/figure.js';
-import { describePreviousRelease, type Released, releasedOrSkip } from '../harness/releases/released.js';
-import { expectOnlyIntended } from './breaks.js';
-import { type HelpPage, lostSince, readHelp } from './surface/help-page.js';
-import { lostFields } from './surface/shapes.js';
-import { runTranscript } from './surface/transcript.js';
-import { loadVersion, type Version } from '../harness/releases/version.js';
+import { projectRoot } from '../harness/project-root.ts';
+import { PROGRAM } from '../harness/cluster/node-process.ts';
+import { freeServePort, ServedNode } from '../harness/cluster/served-node.ts';
+import { until } from '../harness/until.ts';
+import { figure } from '../harness/figure.ts';
+import { describePreviousRelease, type Released, releasedOrSkip } from '../harness/releases/released.ts';
+import { expectOnlyIntended } from './breaks.ts';
+import { type HelpPage, lostSince, readHelp } from './surface/help-page.ts';
+import { lostFields } from './surface/shapes.ts';
+import { runTranscript } from './surface/transcript.ts';
+import { loadVersion, type Version } from '../harness/releases/version.ts';
 
 /** A busy machine takes its time with a cluster of five processes. */
 const TRANSCRIPT_LIMIT_MS = 300_000;

@@ -3,9 +3,9 @@ import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { expect } from 'chai';
 import { stringify } from 'yaml';
-import { projectRoot } from '../harness/project-root.js';
-import { figure } from '../harness/figure.js';
-import { describePreviousRelease, type Released, releasedOrSkip } from '../harness/releases/released.js';
+import { projectRoot } from '../harness/project-root.ts';
+import { figure } from '../harness/figure.ts';
+import { describePreviousRelease, type Released, releasedOrSkip } from '../harness/releases/released.ts';
 import {
   atTheEdges,
   type FullConfig,
@@ -13,8 +13,8 @@ import {
   oneByOne,
   pathsOf,
   withDoubtfulValues,
-} from './surface/config-files.js';
-import { loadVersion, type Version } from '../harness/releases/version.js';
+} from './surface/config-files.ts';
+import { loadVersion, type Version } from '../harness/releases/version.ts';
 
 const PEERS = 'a=10.0.0.1:7071,b=10.0.0.2:7071,c=10.0.0.3:7071';
 

@@ -1,29 +1,29 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { messageOf } from '../../src/base/errors.js';
-import * as thisClient from '../../src/client/client.js';
-import { NEWEST_LEVEL } from '../../src/model/cluster-level.js';
-import { checkHistory } from '../../src/verify/check-history.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { History } from '../harness/history/history.js';
-import { PROGRAM } from '../harness/cluster/node-process.js';
-import { pause } from '../harness/until.js';
-import { figure } from '../harness/figure.js';
-import { FollowLoad, OPEN_WRITES } from '../harness/load/follow-load.js';
+import { messageOf } from '../../src/base/errors.ts';
+import * as thisClient from '../../src/client/client.ts';
+import { NEWEST_LEVEL } from '../../src/model/cluster-level.ts';
+import { checkHistory } from '../../src/verify/check-history.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { History } from '../harness/history/history.ts';
+import { PROGRAM } from '../harness/cluster/node-process.ts';
+import { pause } from '../harness/until.ts';
+import { figure } from '../harness/figure.ts';
+import { FollowLoad, OPEN_WRITES } from '../harness/load/follow-load.ts';
 import {
   clientOf,
   describePreviousRelease,
   isOfLowerLevel,
   type Released,
   releasedOrSkip,
-} from '../harness/releases/released.js';
-import { drainAndReplaceAllocs, replaceStores, type Roll, seqctl, untilHealthy } from '../harness/cluster/rolling.js';
-import { failedOf, latencyMs, since } from '../harness/history/history-figures.js';
-import { CallLoad, EVERY_CLIENT, keysAsUids } from '../harness/load/call-load.js';
-import { markViolations } from '../harness/violation.js';
-import { expectSeq } from '../harness/expect-seq.js';
-import { LARGE_SEQ } from './own-ceilings.js';
+} from '../harness/releases/released.ts';
+import { drainAndReplaceAllocs, replaceStores, type Roll, seqctl, untilHealthy } from '../harness/cluster/rolling.ts';
+import { failedOf, latencyMs, since } from '../harness/history/history-figures.ts';
+import { CallLoad, EVERY_CLIENT, keysAsUids } from '../harness/load/call-load.ts';
+import { markViolations } from '../harness/violation.ts';
+import { expectSeq } from '../harness/expect-seq.ts';
+import { LARGE_SEQ } from './own-ceilings.ts';
 
 /** `npm run compat -- --sections N` says another number: 42950 is the default geometry. */
 const SECTIONS = Number(process.env['SEQSVR_COMPAT_SECTIONS'] ?? 300);

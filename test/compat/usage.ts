@@ -1,14 +1,14 @@
-import { systemClock } from '../../src/base/clock.js';
-import { systemRandom } from '../../src/base/random.js';
-import type { AllocId, Incarnation } from '../../src/model/ids.js';
-import { type LeaseTerms, waitMsOf } from '../../src/model/lease.js';
-import { ChannelPool } from '../../src/rpc/client/channel-pool.js';
-import { setMapToWire } from '../../src/rpc/codec/model.js';
-import { PlacementServiceService } from '../../src/rpc/gen/seqsvr/v1/placement.js';
-import { StoreClient } from '../../src/store/client/client.js';
-import type { TestCluster } from '../harness/cluster/cluster.js';
-import { until } from '../harness/until.js';
-import type { Seqctl } from '../harness/releases/seqctl.js';
+import { systemClock } from '../../src/base/clock.ts';
+import { systemRandom } from '../../src/base/random.ts';
+import type { AllocId, Incarnation } from '../../src/model/ids.ts';
+import { type LeaseTerms, waitMsOf } from '../../src/model/lease.ts';
+import { ChannelPool } from '../../src/rpc/client/channel-pool.ts';
+import { setMapToWire } from '../../src/rpc/codec/model.ts';
+import { PlacementServiceService } from '../../src/rpc/gen/seqsvr/v1/placement.ts';
+import { StoreClient } from '../../src/store/client/client.ts';
+import type { TestCluster } from '../harness/cluster/cluster.ts';
+import { until } from '../harness/until.ts';
+import type { Seqctl } from '../harness/releases/seqctl.ts';
 
 const CALL_LIMIT_MS = 10_000;
 const MOVED_LIMIT_MS = 20_000;

@@ -1,4 +1,4 @@
-import type { Seqctl } from '../harness/releases/seqctl.js';
+import type { Seqctl } from '../harness/releases/seqctl.ts';
 
 /** What of a cluster must be the same whichever version has opened its data. */
 export interface ClusterView {

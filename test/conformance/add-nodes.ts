@@ -1,9 +1,9 @@
-import { EMPTY_CONF_STATE } from '../../src/raft/types.js';
-import { Args, parseNumber } from './args.js';
-import { type Block, ScriptError } from './data-file.js';
-import type { Environment } from './environment.js';
-import { Refusal } from './refusal.js';
-import { EMPTY_SNAPSHOT, type NodePlan, ScriptedNode } from './scripted-node.js';
+import { EMPTY_CONF_STATE } from '../../src/raft/types.ts';
+import { Args, parseNumber } from './args.ts';
+import { type Block, ScriptError } from './data-file.ts';
+import type { Environment } from './environment.ts';
+import { Refusal } from './refusal.ts';
+import { EMPTY_SNAPSHOT, type NodePlan, ScriptedNode } from './scripted-node.ts';
 
 const OPTIONS = [
   'voters',

@@ -1,4 +1,4 @@
-import { type Argument, type Block, ScriptError } from './data-file.js';
+import { type Argument, type Block, ScriptError } from './data-file.ts';
 
 /** The arguments of one command, checked: what a command does not know is refused by name. */
 export class Args {

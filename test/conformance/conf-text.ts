@@ -3,9 +3,9 @@ import {
   type ConfChangeStep,
   type ConfChangeType,
   decodeConfChange,
-} from '../../src/raft/conf-change.js';
-import type { ConfState, NodeId } from '../../src/raft/types.js';
-import { Refusal } from './refusal.js';
+} from '../../src/raft/conf-change.ts';
+import type { ConfState, NodeId } from '../../src/raft/types.ts';
+import { Refusal } from './refusal.ts';
 
 const TYPE_OF_LETTER: Readonly<Record<string, ConfChangeType>> = {
   v: 'addVoter',

@@ -5,13 +5,13 @@ import {
   leaveJoint,
   type Refused,
   type Tracked,
-} from '../../src/raft/conf-change.js';
-import { EMPTY_CONF_STATE } from '../../src/raft/types.js';
-import { Args } from './args.js';
-import { describeConfig, parseSteps } from './conf-text.js';
-import { type Block, ScriptError } from './data-file.js';
-import { describeProgressMap } from './describe.js';
-import { Refusal } from './refusal.js';
+} from '../../src/raft/conf-change.ts';
+import { EMPTY_CONF_STATE } from '../../src/raft/types.ts';
+import { Args } from './args.ts';
+import { describeConfig, parseSteps } from './conf-text.ts';
+import { type Block, ScriptError } from './data-file.ts';
+import { describeProgressMap } from './describe.ts';
+import { Refusal } from './refusal.ts';
 
 export const CONFCHANGE_COMMANDS: ReadonlySet<string> = new Set(['simple', 'enter-joint', 'leave-joint']);
 

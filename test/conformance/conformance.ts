@@ -1,9 +1,9 @@
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import { join, relative, resolve } from 'node:path';
 import { performance } from 'node:perf_hooks';
-import { projectRoot } from '../harness/project-root.js';
-import { findUpstream, notFetched } from '../harness/upstream.js';
-import { runFile } from './run-file.js';
+import { projectRoot } from '../harness/project-root.ts';
+import { findUpstream, notFetched } from '../harness/upstream.ts';
+import { runFile } from './run-file.ts';
 
 export const SCENARIO_FOLDER = 'test/conformance/scenarios';
 

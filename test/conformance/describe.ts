@@ -1,9 +1,9 @@
-import type { Ready } from '../../src/raft/core.js';
-import type { Progress } from '../../src/raft/progress.js';
-import type { Entry, HardState, NodeId, Proposal, RaftRole, Snapshot } from '../../src/raft/types.js';
-import { describeConfState, formatSteps, goList, readConfChange } from './conf-text.js';
-import { goQuote } from './go-quote.js';
-import type { MessageView, Place } from './message-view.js';
+import type { Ready } from '../../src/raft/core.ts';
+import type { Progress } from '../../src/raft/progress.ts';
+import type { Entry, HardState, NodeId, Proposal, RaftRole, Snapshot } from '../../src/raft/types.ts';
+import { describeConfState, formatSteps, goList, readConfChange } from './conf-text.ts';
+import { goQuote } from './go-quote.ts';
+import type { MessageView, Place } from './message-view.ts';
 
 const ROLE_NAMES: Readonly<Record<RaftRole, string>> = {
   follower: 'StateFollower',

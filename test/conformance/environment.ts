@@ -1,8 +1,8 @@
-import type { RaftCore, Ready, Stepped } from '../../src/raft/core.js';
-import type { Message } from '../../src/raft/message.js';
-import type { NodeId } from '../../src/raft/types.js';
-import { ScriptError } from './data-file.js';
-import { describeMessage, describeReady } from './describe.js';
+import type { RaftCore, Ready, Stepped } from '../../src/raft/core.ts';
+import type { Message } from '../../src/raft/message.ts';
+import type { NodeId } from '../../src/raft/types.ts';
+import { ScriptError } from './data-file.ts';
+import { describeMessage, describeReady } from './describe.ts';
 import {
   type MessageTypeName,
   type MessageView,
@@ -11,10 +11,10 @@ import {
   storageApplyReplyView,
   storageApplyView,
   viewOf,
-} from './message-view.js';
-import { Output } from './output.js';
-import { ReadContexts } from './read-contexts.js';
-import { errorOf, type ScriptedNode } from './scripted-node.js';
+} from './message-view.ts';
+import { Output } from './output.ts';
+import { ReadContexts } from './read-contexts.ts';
+import { errorOf, type ScriptedNode } from './scripted-node.ts';
 
 /** A message under way: how it is printed, and what it does where it arrives. */
 interface Parcel {

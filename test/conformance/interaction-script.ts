@@ -1,8 +1,8 @@
-import { addNodes } from './add-nodes.js';
-import { type Block, ScriptError } from './data-file.js';
-import { Environment } from './environment.js';
-import { proposeConfChange, proposeData, readIndex } from './propose-commands.js';
-import { Refusal } from './refusal.js';
+import { addNodes } from './add-nodes.ts';
+import { type Block, ScriptError } from './data-file.ts';
+import { Environment } from './environment.ts';
+import { proposeConfChange, proposeData, readIndex } from './propose-commands.ts';
+import { Refusal } from './refusal.ts';
 import {
   campaign,
   compact,
@@ -16,7 +16,7 @@ import {
   tickElection,
   tickHeartbeat,
   transferLeadership,
-} from './state-commands.js';
+} from './state-commands.ts';
 import {
   deliverMessages,
   processAppendThread,
@@ -24,7 +24,7 @@ import {
   processReady,
   sendSnapshot,
   stabilize,
-} from './traffic-commands.js';
+} from './traffic-commands.ts';
 
 type Command = (env: Environment, block: Block) => void;
 

@@ -1,5 +1,5 @@
-import { assert } from '../../src/base/assert.js';
-import type { LogReader } from '../../src/raft/log.js';
+import { assert } from '../../src/base/assert.ts';
+import type { LogReader } from '../../src/raft/log.ts';
 import {
   type Entry,
   type EntryId,
@@ -9,8 +9,8 @@ import {
   sizeOf,
   type Snapshot,
   type Term,
-} from '../../src/raft/types.js';
-import { Refusal } from './refusal.js';
+} from '../../src/raft/types.ts';
+import { Refusal } from './refusal.ts';
 
 /** The disk of one node in a data file: written at once, read synchronously. */
 export class MemoryLog implements LogReader {

@@ -1,7 +1,7 @@
-import { unreachable } from '../../src/base/assert.js';
-import type { AppendAck, AppendWork } from '../../src/raft/core.js';
-import type { Message } from '../../src/raft/message.js';
-import type { Entry, NodeId, Proposal, Snapshot } from '../../src/raft/types.js';
+import { unreachable } from '../../src/base/assert.ts';
+import type { AppendAck, AppendWork } from '../../src/raft/core.ts';
+import type { Message } from '../../src/raft/message.ts';
+import type { Entry, NodeId, Proposal, Snapshot } from '../../src/raft/types.ts';
 
 /** A node, or one of the two threads of a node that stand for its disk and its state machine. */
 export type Place = NodeId | 'AppendThread' | 'ApplyThread';

@@ -1,4 +1,4 @@
-import { ScriptError } from './data-file.js';
+import { ScriptError } from './data-file.ts';
 
 /**
  * Free-text log lines are never printed here, so all levels but NONE are the same: at NONE nothing is printed at all.

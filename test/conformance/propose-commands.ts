@@ -1,11 +1,11 @@
-import { type ConfChange, encodeConfChange, type Transition } from '../../src/raft/conf-change.js';
-import type { Proposal } from '../../src/raft/types.js';
-import { Args, parseNumber } from './args.js';
-import { type Block, ScriptError } from './data-file.js';
-import { confChangeContext, parseSteps } from './conf-text.js';
-import type { Environment } from './environment.js';
-import { Refusal } from './refusal.js';
-import { PROPOSAL_DROPPED, type ScriptedNode } from './scripted-node.js';
+import { type ConfChange, encodeConfChange, type Transition } from '../../src/raft/conf-change.ts';
+import type { Proposal } from '../../src/raft/types.ts';
+import { Args, parseNumber } from './args.ts';
+import { type Block, ScriptError } from './data-file.ts';
+import { confChangeContext, parseSteps } from './conf-text.ts';
+import type { Environment } from './environment.ts';
+import { Refusal } from './refusal.ts';
+import { PROPOSAL_DROPPED, type ScriptedNode } from './scripted-node.ts';
 
 /** `propose i data`; quotes are part of the data. */
 export function proposeData(env: Environment, block: Block): void {

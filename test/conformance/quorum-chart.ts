@@ -1,4 +1,4 @@
-import type { Index, NodeId } from '../../src/raft/types.js';
+import type { Index, NodeId } from '../../src/raft/types.ts';
 
 /** One bar a voter, in the order of ids: the longer, the more voters have a smaller index. `?`: it has not spoken. */
 export function describeCommitted(voters: readonly NodeId[], said: ReadonlyMap<NodeId, Index>): string {

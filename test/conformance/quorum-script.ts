@@ -4,12 +4,12 @@ import {
   jointVoteResult,
   type VoteResult,
   voteResult,
-} from '../../src/raft/quorum.js';
-import type { Index, NodeId } from '../../src/raft/types.js';
-import { Args, parseNumber } from './args.js';
-import { goList } from './conf-text.js';
-import { type Block, ScriptError } from './data-file.js';
-import { describeCommitted, formatIndex } from './quorum-chart.js';
+} from '../../src/raft/quorum.ts';
+import type { Index, NodeId } from '../../src/raft/types.ts';
+import { Args, parseNumber } from './args.ts';
+import { goList } from './conf-text.ts';
+import { type Block, ScriptError } from './data-file.ts';
+import { describeCommitted, formatIndex } from './quorum-chart.ts';
 
 export const QUORUM_COMMANDS: ReadonlySet<string> = new Set(['committed', 'vote']);
 

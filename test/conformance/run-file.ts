@@ -1,9 +1,9 @@
 import { readFileSync } from 'node:fs';
-import { firstDifference } from './compare.js';
-import { CONFCHANGE_COMMANDS, confChangeScript } from './confchange-script.js';
-import { type Block, parseDataFile, ScriptError } from './data-file.js';
-import { interactionScript } from './interaction-script.js';
-import { QUORUM_COMMANDS, quorumScript } from './quorum-script.js';
+import { firstDifference } from './compare.ts';
+import { CONFCHANGE_COMMANDS, confChangeScript } from './confchange-script.ts';
+import { type Block, parseDataFile, ScriptError } from './data-file.ts';
+import { interactionScript } from './interaction-script.ts';
+import { QUORUM_COMMANDS, quorumScript } from './quorum-script.ts';
 
 export interface FileReport {
   readonly commandCount: number;

@@ -1,6 +1,6 @@
-import { unreachable } from '../../src/base/assert.js';
-import type { Random } from '../../src/base/random.js';
-import { type AppendWork, RaftCore, type RaftOptions, type Stepped } from '../../src/raft/core.js';
+import { unreachable } from '../../src/base/assert.ts';
+import type { Random } from '../../src/base/random.ts';
+import { type AppendWork, RaftCore, type RaftOptions, type Stepped } from '../../src/raft/core.ts';
 import {
   type ConfState,
   EMPTY_CONF_STATE,
@@ -8,10 +8,10 @@ import {
   type HardState,
   type NodeId,
   type Snapshot,
-} from '../../src/raft/types.js';
-import { readConfChange } from './conf-text.js';
-import { MemoryLog } from './memory-log.js';
-import { Refusal } from './refusal.js';
+} from '../../src/raft/types.ts';
+import { readConfChange } from './conf-text.ts';
+import { MemoryLog } from './memory-log.ts';
+import { Refusal } from './refusal.ts';
 
 /** How a node is made; the same for all nodes that one command adds. */
 export interface NodePlan {

@@ -1,9 +1,9 @@
-import { Args, parseNumber } from './args.js';
-import { type Block, ScriptError } from './data-file.js';
-import { describeEntries, describeProgressMap, describeRole } from './describe.js';
-import type { Environment } from './environment.js';
-import { parseLogLevel } from './output.js';
-import type { ScriptedNode } from './scripted-node.js';
+import { Args, parseNumber } from './args.ts';
+import { type Block, ScriptError } from './data-file.ts';
+import { describeEntries, describeProgressMap, describeRole } from './describe.ts';
+import type { Environment } from './environment.ts';
+import { parseLogLevel } from './output.ts';
+import type { ScriptedNode } from './scripted-node.ts';
 
 export function setLogLevel(env: Environment, block: Block): void {
   env.output.level = parseLogLevel(new Args(block).exactly(1)[0] ?? '');

@@ -1,9 +1,9 @@
-import { Args, parseNumber } from './args.js';
-import { type Block, ScriptError } from './data-file.js';
-import type { Environment, Recipient } from './environment.js';
-import { MESSAGE_TYPES, type MessageTypeName } from './message-view.js';
-import { parseLogLevel } from './output.js';
-import type { ScriptedNode } from './scripted-node.js';
+import { Args, parseNumber } from './args.ts';
+import { type Block, ScriptError } from './data-file.ts';
+import type { Environment, Recipient } from './environment.ts';
+import { MESSAGE_TYPES, type MessageTypeName } from './message-view.ts';
+import { parseLogLevel } from './output.ts';
+import type { ScriptedNode } from './scripted-node.ts';
 
 /** `deliver-msgs [i ...] [drop=(j,...)] [type=MsgX]` */
 export function deliverMessages(env: Environment, block: Block): void {

@@ -3,9 +3,9 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import { parseAllDocuments } from 'yaml';
 import { z } from 'zod';
-import { runProgram } from '../../src/cli/program.js';
-import { projectRoot } from '../harness/project-root.js';
-import { clusterIn } from './configs.js';
+import { runProgram } from '../../src/cli/program.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { clusterIn } from './configs.ts';
 
 const cronJob = z.object({
   kind: z.literal('CronJob'),

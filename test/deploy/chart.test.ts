@@ -4,11 +4,11 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import { parse } from 'yaml';
 import { z } from 'zod';
-import { systemRandom } from '../../src/base/random.js';
-import { type KeyedCertificate, makeCa, makeLeaf } from '../../src/cli/cert/x509.js';
-import { principalOfAltNames } from '../../src/rpc/auth/access.js';
-import { projectRoot } from '../harness/project-root.js';
-import { checkCertificates, describeDeployment } from './k8s-rules.js';
+import { systemRandom } from '../../src/base/random.ts';
+import { type KeyedCertificate, makeCa, makeLeaf } from '../../src/cli/cert/x509.ts';
+import { principalOfAltNames } from '../../src/rpc/auth/access.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { checkCertificates, describeDeployment } from './k8s-rules.ts';
 import {
   clusterOf,
   configOf,
@@ -19,8 +19,8 @@ import {
   type Rendered,
   type Secrets,
   variableOf,
-} from './manifests.js';
-import { need, run, type Said } from '../harness/processes/tools.js';
+} from './manifests.ts';
+import { need, run, type Said } from '../harness/processes/tools.ts';
 
 const CHART = 'deploy/helm/seqsvr';
 const CLUSTER_ID = '7c31e09a54bd4f28a6e3d1905b8c2f47';

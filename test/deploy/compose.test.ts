@@ -3,12 +3,12 @@ import { dirname, join } from 'node:path';
 import { expect } from 'chai';
 import { parse } from 'yaml';
 import { z } from 'zod';
-import { parseDurationMs } from '../../src/base/duration.js';
-import { parseStopLimitMs } from '../../src/daemon/stop-limits.js';
-import { projectRoot } from '../harness/project-root.js';
-import { readComposeFile } from '../harness/interfaces/compose-file.js';
-import { clusterIn, discordIn, portOf } from './configs.js';
-import { need, run } from '../harness/processes/tools.js';
+import { parseDurationMs } from '../../src/base/duration.ts';
+import { parseStopLimitMs } from '../../src/daemon/stop-limits.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { readComposeFile } from '../harness/interfaces/compose-file.ts';
+import { clusterIn, discordIn, portOf } from './configs.ts';
+import { need, run } from '../harness/processes/tools.ts';
 
 const FILE = 'deploy/compose/docker-compose.yml';
 const CONFIG_IN_IMAGE = '/etc/seqsvr/config.yaml';

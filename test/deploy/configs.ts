@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { type AllocConfig, type NodeConfig, parseConfig, type StoreConfig } from '../../src/config/config.js';
-import { projectRoot } from '../harness/project-root.js';
+import { type AllocConfig, type NodeConfig, parseConfig, type StoreConfig } from '../../src/config/config.ts';
+import { projectRoot } from '../harness/project-root.ts';
 
 /** What a folder of configuration files says, by file name without its ending. */
 export interface Cluster {

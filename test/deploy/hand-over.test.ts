@@ -2,7 +2,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { run, type Said } from '../harness/processes/tools.js';
+import { run, type Said } from '../harness/processes/tools.ts';
 
 describe('the pre-stop hook of a store (hand-over.mjs)', () => {
   let folder: string;

@@ -7,8 +7,8 @@ import { join } from 'node:path';
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import { expect } from 'chai';
-import { projectRoot } from '../harness/project-root.js';
-import { leaf } from '../harness/fixtures/certificates.js';
+import { projectRoot } from '../harness/project-root.ts';
+import { leaf } from '../harness/fixtures/certificates.ts';
 
 interface Instruction {
   readonly word: string;

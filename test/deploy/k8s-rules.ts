@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import { tlsSetupsOf } from '../../src/cli/doctor/tls.js';
-import type { NodeConfig } from '../../src/config/config.js';
-import { PORTS } from '../../src/config/ports.js';
-import { parseStopLimitMs, STOP_LIMIT_MS } from '../../src/daemon/stop-limits.js';
-import { discordIn, portOf } from './configs.js';
+import { tlsSetupsOf } from '../../src/cli/doctor/tls.ts';
+import type { NodeConfig } from '../../src/config/config.ts';
+import { PORTS } from '../../src/config/ports.ts';
+import { parseStopLimitMs, STOP_LIMIT_MS } from '../../src/daemon/stop-limits.ts';
+import { discordIn, portOf } from './configs.ts';
 import {
   checkMountedTls,
   clusterOf,
@@ -17,8 +17,8 @@ import {
   type Rendered,
   type Secrets,
   variableOf,
-} from './manifests.js';
-import { need } from '../harness/processes/tools.js';
+} from './manifests.ts';
+import { need } from '../harness/processes/tools.ts';
 
 /** The longest time that the preStop hook takes: twice its limit for one command. */
 const HOOK_LIMIT_MS = 10_000;

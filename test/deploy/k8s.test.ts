@@ -2,11 +2,11 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, relative } from 'node:path';
 import { expect } from 'chai';
-import { projectRoot } from '../harness/project-root.js';
-import { clusterIn, discordIn } from './configs.js';
-import { checkCertificates, describeDeployment } from './k8s-rules.js';
-import { makeSecrets, parseManifests, render } from './manifests.js';
-import { need, run } from '../harness/processes/tools.js';
+import { projectRoot } from '../harness/project-root.ts';
+import { clusterIn, discordIn } from './configs.ts';
+import { checkCertificates, describeDeployment } from './k8s-rules.ts';
+import { makeSecrets, parseManifests, render } from './manifests.ts';
+import { need, run } from '../harness/processes/tools.ts';
 
 /** Renders an overlay whose user has set the id that `prod` asks for. */
 function renderWithId(folder: string) {

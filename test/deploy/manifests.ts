@@ -3,11 +3,11 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseAllDocuments } from 'yaml';
 import { z } from 'zod';
-import { checkTlsSetup, type TlsSetup } from '../../src/cli/doctor/tls.js';
-import { type NodeConfig, parseConfig } from '../../src/config/config.js';
-import { projectRoot } from '../harness/project-root.js';
-import type { Cluster } from './configs.js';
-import { run } from '../harness/processes/tools.js';
+import { checkTlsSetup, type TlsSetup } from '../../src/cli/doctor/tls.ts';
+import { type NodeConfig, parseConfig } from '../../src/config/config.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import type { Cluster } from './configs.ts';
+import { run } from '../harness/processes/tools.ts';
 
 const labels = z.record(z.string(), z.string());
 const probe = z.object({

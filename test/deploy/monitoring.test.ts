@@ -3,8 +3,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { stringify } from 'yaml';
-import { flagsIn } from '../../src/cli/print/help-page.js';
-import { runProgram } from '../../src/cli/program.js';
+import { flagsIn } from '../../src/cli/print/help-page.ts';
+import { runProgram } from '../../src/cli/program.ts';
 import {
   alerts,
   expectations,
@@ -13,8 +13,8 @@ import {
   recordings,
   runbooks,
   shownMetrics,
-} from '../harness/interfaces/monitoring.js';
-import { need, run } from '../harness/processes/tools.js';
+} from '../harness/interfaces/monitoring.ts';
+import { need, run } from '../harness/processes/tools.ts';
 
 /** What Prometheus itself adds for each target. */
 const OF_PROMETHEUS = ['up'];

@@ -1,11 +1,11 @@
 import { readFileSync, rmSync } from 'node:fs';
 import { expect } from 'chai';
 import { parse } from 'yaml';
-import { describePreviousRelease, releasedOrSkip } from '../harness/releases/released.js';
-import { drainAndReplaceAllocs, follow, replaceStores, type Roll, rollOut } from '../harness/cluster/rolling.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { PROGRAM } from '../harness/cluster/node-process.js';
-import { RESTART, rollOutTypo, underLoad } from './procedures.js';
+import { describePreviousRelease, releasedOrSkip } from '../harness/releases/released.ts';
+import { drainAndReplaceAllocs, follow, replaceStores, type Roll, rollOut } from '../harness/cluster/rolling.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { PROGRAM } from '../harness/cluster/node-process.ts';
+import { RESTART, rollOutTypo, underLoad } from './procedures.ts';
 
 /** `npm run test:procedures`. Every node has default settings. */
 describe("the manual's procedures under load", function () {

@@ -1,6 +1,6 @@
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { PROGRAM } from '../harness/cluster/node-process.js';
-import { rollOutTypo, underLoad } from './procedures.js';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { PROGRAM } from '../harness/cluster/node-process.ts';
+import { rollOutTypo, underLoad } from './procedures.ts';
 
 /** A busy machine may delay a reader for seconds. A reader that stalls waits for the write timeout, which is longer. */
 const READER_DELAY_MAX_MS = 10_000;

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { messageOf } from '../../src/base/errors.js';
-import { follow, type Roll, rollOut } from '../harness/cluster/rolling.js';
-import { application, assertUndisturbed, FollowLoad, showReport } from '../harness/load/follow-load.js';
+import { messageOf } from '../../src/base/errors.ts';
+import { follow, type Roll, rollOut } from '../harness/cluster/rolling.ts';
+import { application, assertUndisturbed, FollowLoad, showReport } from '../harness/load/follow-load.ts';
 
 export const RESTART = 'Restart the nodes';
 

@@ -1,12 +1,12 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { parseDurationMs } from '../../src/base/duration.js';
-import { EXIT } from '../../src/daemon/exit.js';
-import { parseStopLimitMs, STOP_LIMIT_MS, stopLimitsOf } from '../../src/daemon/stop-limits.js';
-import { environmentOfUnit } from '../harness/cluster/unit-environment.js';
-import { projectRoot } from '../harness/project-root.js';
-import { need, run } from '../harness/processes/tools.js';
+import { parseDurationMs } from '../../src/base/duration.ts';
+import { EXIT } from '../../src/daemon/exit.ts';
+import { parseStopLimitMs, STOP_LIMIT_MS, stopLimitsOf } from '../../src/daemon/stop-limits.ts';
+import { environmentOfUnit } from '../harness/cluster/unit-environment.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { need, run } from '../harness/processes/tools.ts';
 
 const UNITS = ['-store', '-alloc', '-gateway', '-backup', '-serve', ''].map(
   (role) => `deploy/systemd/seqsvr${role}.service`,

@@ -1,8 +1,8 @@
 import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { projectRoot } from '../harness/project-root.js';
-import { need, run } from '../harness/processes/tools.js';
+import { projectRoot } from '../harness/project-root.ts';
+import { need, run } from '../harness/processes/tools.ts';
 
 describe('files of the deployment', () => {
   it('pass yamllint --strict', function () {

@@ -1,10 +1,10 @@
 import { EventEmitter } from 'node:events';
 import { Metadata } from '@grpc/grpc-js';
-import type { Service } from '../../src/rpc/server/service.js';
-import type { SeededRandom } from '../harness/seeded-random.js';
-import type { Frame } from './frames.js';
-import { randomMessage, requestTypeOf, type Words } from './messages.js';
-import { Broken, mustHold, type Outcome } from './target.js';
+import type { Service } from '../../src/rpc/server/service.ts';
+import type { SeededRandom } from '../harness/seeded-random.ts';
+import type { Frame } from './frames.ts';
+import { randomMessage, requestTypeOf, type Words } from './messages.ts';
+import { Broken, mustHold, type Outcome } from './target.ts';
 
 /** A method of a service as it stands in an input: its number is its place in the list. */
 export interface Method {

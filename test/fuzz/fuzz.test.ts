@@ -1,13 +1,13 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { projectRoot } from '../harness/project-root.js';
-import { SeededRandom } from '../harness/seeded-random.js';
-import type { Finding } from './loop.js';
-import { planted } from './planted.js';
-import type { Target } from './target.js';
-import { targets } from './targets.js';
-import { Watchdog } from './watchdog.js';
+import { projectRoot } from '../harness/project-root.ts';
+import { SeededRandom } from '../harness/seeded-random.ts';
+import type { Finding } from './loop.ts';
+import { planted } from './planted.ts';
+import type { Target } from './target.ts';
+import { targets } from './targets.ts';
+import { Watchdog } from './watchdog.ts';
 
 /** A short run of every target; long ones are `npm run fuzz`. */
 const SEED = 1;

@@ -1,9 +1,9 @@
 import { inspect } from 'node:util';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-import { SeededRandom } from '../harness/seeded-random.js';
-import { INPUT_BYTES_MAX, mutate, noise } from './mutate.js';
-import type { Fed, Outcome, Target } from './target.js';
+import { SeededRandom } from '../harness/seeded-random.ts';
+import { INPUT_BYTES_MAX, mutate, noise } from './mutate.ts';
+import type { Fed, Outcome, Target } from './target.ts';
 
 /** Memory that may stay behind after a run, heap and buffers together: more of it is a leak. */
 export const GROWTH_MAX_BYTES = 32 * 2 ** 20;

@@ -1,7 +1,7 @@
 import { parseArgs } from 'node:util';
-import type { Finding, Report } from './loop.js';
-import { targets } from './targets.js';
-import { Watchdog } from './watchdog.js';
+import type { Finding, Report } from './loop.ts';
+import { targets } from './targets.ts';
+import { Watchdog } from './watchdog.ts';
 
 const SECONDS_DEFAULT = 10;
 

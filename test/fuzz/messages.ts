@@ -1,9 +1,9 @@
 import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import protobuf from 'protobufjs';
-import { projectRoot } from '../harness/project-root.js';
-import { encodeReference, type Plain, randomPlain, type Value } from '../harness/fixtures/plain-rpc.js';
-import type { SeededRandom } from '../harness/seeded-random.js';
+import { projectRoot } from '../harness/project-root.ts';
+import { encodeReference, type Plain, randomPlain, type Value } from '../harness/fixtures/plain-rpc.ts';
+import type { SeededRandom } from '../harness/seeded-random.ts';
 
 /** Values that mean something to a stage, by the name of the field in any message; those that fit come first. */
 export type Words = Readonly<Record<string, readonly Value[]>>;

@@ -1,4 +1,4 @@
-import type { SeededRandom } from '../harness/seeded-random.js';
+import type { SeededRandom } from '../harness/seeded-random.ts';
 
 /** One field of a message on the wire, cut out whole. */
 interface Field {

@@ -1,7 +1,7 @@
-import type { SeededRandom } from '../harness/seeded-random.js';
-import { type Frame, packFrames, unpackFrames } from './frames.js';
-import { mutateMessage } from './mutate-proto.js';
-import type { Shape } from './target.js';
+import type { SeededRandom } from '../harness/seeded-random.ts';
+import { type Frame, packFrames, unpackFrames } from './frames.ts';
+import { mutateMessage } from './mutate-proto.ts';
+import type { Shape } from './target.ts';
 
 /** No input is longer, in bytes. */
 export const INPUT_BYTES_MAX = 64 * 1024;

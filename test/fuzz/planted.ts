@@ -1,6 +1,6 @@
-import { noise } from './mutate.js';
-import type { Target } from './target.js';
-import { nextTurn } from '../harness/until.js';
+import { noise } from './mutate.ts';
+import type { Target } from './target.ts';
+import { nextTurn } from '../harness/until.ts';
 
 const leaked: Uint8Array[] = [];
 const SHAPE = { parts: 'one', payload: 'raw' } as const;

@@ -1,18 +1,18 @@
-import type { Clock } from '../../src/base/clock.js';
-import { NEWEST_LEVEL } from '../../src/model/cluster-level.js';
-import type { Applied } from '../../src/raft/driver/driver.js';
-import { AgeGuard } from '../../src/store/age-guard.js';
-import { LevelKeeper, NO_LEVEL_NOTES } from '../../src/store/cluster-level.js';
-import { ageOriginOf } from '../../src/store/snapshot/restart-state.js';
-import { encodeCommand } from '../../src/store/state/command-codec.js';
-import type { Command } from '../../src/store/state/command.js';
-import type { ApplyResult } from '../../src/store/state/state-machine.js';
-import type { StoreState } from '../../src/store/state/state.js';
-import { levelNotesInMemory } from '../harness/fixtures/level-notes.js';
-import { SeededRandom } from '../harness/seeded-random.js';
-import { A, B } from '../harness/fixtures/placement.js';
-import { INIT, section } from '../harness/fixtures/store.js';
-import { ReplicaWatch } from './watch-replica.js';
+import type { Clock } from '../../src/base/clock.ts';
+import { NEWEST_LEVEL } from '../../src/model/cluster-level.ts';
+import type { Applied } from '../../src/raft/driver/driver.ts';
+import { AgeGuard } from '../../src/store/age-guard.ts';
+import { LevelKeeper, NO_LEVEL_NOTES } from '../../src/store/cluster-level.ts';
+import { ageOriginOf } from '../../src/store/snapshot/restart-state.ts';
+import { encodeCommand } from '../../src/store/state/command-codec.ts';
+import type { Command } from '../../src/store/state/command.ts';
+import type { ApplyResult } from '../../src/store/state/state-machine.ts';
+import type { StoreState } from '../../src/store/state/state.ts';
+import { levelNotesInMemory } from '../harness/fixtures/level-notes.ts';
+import { SeededRandom } from '../harness/seeded-random.ts';
+import { A, B } from '../harness/fixtures/placement.ts';
+import { INIT, section } from '../harness/fixtures/store.ts';
+import { ReplicaWatch } from './watch-replica.ts';
 
 /** A leading StoreNode without Raft: what is proposed is applied at once, by two replicas that must agree. */
 export class StageNode {

@@ -1,6 +1,6 @@
-import { SeqError } from '../../src/base/errors.js';
-import { CorruptionError } from '../../src/store/storage/errors.js';
-import type { SeededRandom } from '../harness/seeded-random.js';
+import { SeqError } from '../../src/base/errors.ts';
+import { CorruptionError } from '../../src/store/storage/errors.ts';
+import type { SeededRandom } from '../harness/seeded-random.ts';
 
 /** What one input came to: begins with `ok` when it was taken, or is the code and the rule of what refused it. */
 export type Outcome = string;

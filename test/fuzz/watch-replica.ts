@@ -1,11 +1,11 @@
-import { isNewer, NO_VERSION, type Version } from '../../src/model/version.js';
-import type { ConfChange } from '../../src/raft/conf-change.js';
-import type { Entry } from '../../src/raft/types.js';
-import { Replica } from '../../src/store/state/replica.js';
-import type { ApplyResult } from '../../src/store/state/state-machine.js';
-import type { Section, StoreState } from '../../src/store/state/state.js';
-import { dump } from '../harness/fixtures/store.js';
-import { mustHold, type Outcome } from './target.js';
+import { isNewer, NO_VERSION, type Version } from '../../src/model/version.ts';
+import type { ConfChange } from '../../src/raft/conf-change.ts';
+import type { Entry } from '../../src/raft/types.ts';
+import { Replica } from '../../src/store/state/replica.ts';
+import type { ApplyResult } from '../../src/store/state/state-machine.ts';
+import type { Section, StoreState } from '../../src/store/state/state.ts';
+import { dump } from '../harness/fixtures/store.ts';
+import { mustHold, type Outcome } from './target.ts';
 
 /** An entry, with the change that it carries when it carries one. */
 export type Committed = Entry & { readonly confChange?: ConfChange };

@@ -1,8 +1,8 @@
 import { Worker } from 'node:worker_threads';
-import type { Finding, Report, RunOptions } from './loop.js';
-import { INPUT_BYTES_MAX } from './mutate.js';
-import { removeScratch } from './scratch.js';
-import type { Outcome } from './target.js';
+import type { Finding, Report, RunOptions } from './loop.ts';
+import { INPUT_BYTES_MAX } from './mutate.ts';
+import { removeScratch } from './scratch.ts';
+import type { Outcome } from './target.ts';
 
 /** One input takes no longer, in ms, or it is a hang. Far above the slowest: a machine may be busy. */
 export const HANG_LIMIT_MS = 15_000;

@@ -1,6 +1,6 @@
-import { A, B } from '../harness/fixtures/placement.js';
-import { CLUSTER_ID, GENERATION, run } from '../harness/fixtures/store.js';
-import type { Words } from './messages.js';
+import { A, B } from '../harness/fixtures/placement.ts';
+import { CLUSTER_ID, GENERATION, run } from '../harness/fixtures/store.ts';
+import type { Words } from './messages.ts';
 
 const SECTIONS = [0, 1, 2, 63, 64, 69, 70, 4294967295];
 const EPOCHS = ['0', '1', '2', '3', '9007199254740992'];

@@ -1,8 +1,8 @@
 import { parentPort, workerData } from 'node:worker_threads';
-import { fuzz, type OnInput, replay, textOf } from './loop.js';
-import { planted } from './planted.js';
-import { targets } from './targets.js';
-import type { FromWorker, Shared, ToWorker } from './watchdog.js';
+import { fuzz, type OnInput, replay, textOf } from './loop.ts';
+import { planted } from './planted.ts';
+import { targets } from './targets.ts';
+import type { FromWorker, Shared, ToWorker } from './watchdog.ts';
 
 /** The thread that feeds: whatever an input does to it, its watchdog lives. */
 const { counters, bytes } = workerData as Shared;

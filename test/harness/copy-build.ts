@@ -1,6 +1,6 @@
 import { cpSync } from 'node:fs';
 import { join } from 'node:path';
-import { projectRoot } from './project-root.js';
+import { projectRoot } from './project-root.ts';
 
 /** The rest of `dist` belongs to other tests, which may delete their files during the copy. */
 const BUILT_FOLDERS = ['dist/bundle', 'dist/examples', 'dist/src', 'dist/test'];

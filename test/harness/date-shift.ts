@@ -1,6 +1,6 @@
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { projectRoot } from './project-root.js';
+import { projectRoot } from './project-root.ts';
 
 /** The environment of a Node process whose date is ahead by `shiftMs`, or behind if that is negative. */
 export function withDateShift(shiftMs: number): Record<string, string> {

@@ -1,4 +1,4 @@
-import { CounterColumns, encodePage, UID_PAGES } from '../../src/alloc/counters/page.js';
+import { CounterColumns, encodePage, UID_PAGES } from '../../src/alloc/counters/page.ts';
 
 /** Encodes a page from an array or a map of distances by slot. */
 export function encodedPage(

@@ -1,7 +1,7 @@
 import { inspect } from 'node:util';
 import { expect } from 'chai';
-import { expectSeq } from './expect-seq.js';
-import { outcomeOfCheck } from './violation.js';
+import { expectSeq } from './expect-seq.ts';
+import { outcomeOfCheck } from './violation.ts';
 
 describe('expectSeq', () => {
   for (const [actual, expected, outcome] of [

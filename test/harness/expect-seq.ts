@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { violation } from './violation.js';
+import { violation } from './violation.ts';
 
 /**
  * Expects a counter, or each counter of a list, to continue with exactly the given number. A lower number means that

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import type { UnderWay } from '../../src/base/under-way.js';
-import { nextTurn } from './until.js';
+import type { UnderWay } from '../../src/base/under-way.ts';
+import { nextTurn } from './until.ts';
 
 /**
  * A component that counts its own unfinished work: a client, an AllocSvr, a StoreSvr, a gateway or one of their parts.

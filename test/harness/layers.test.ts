@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs';
 import { join, posix } from 'node:path';
 import { expect } from 'chai';
-import { pathsBelow } from './platform.js';
-import { projectRoot } from './project-root.js';
+import { pathsBelow } from './platform.ts';
+import { projectRoot } from './project-root.ts';
 
 /** Matches static and dynamic imports, and the URLs of programs that a test starts. */
 const REFERENCE = /\b(?:from|import|import\(|new URL\()\s*'(\.[^']+)'/g;

@@ -5,8 +5,8 @@ import { createServer } from 'node:net';
 import { sep } from 'node:path';
 import { expect } from 'chai';
 import type { Context } from 'mocha';
-import { hasCode } from '../../src/base/errors.js';
-import { skip } from './skip.js';
+import { hasCode } from '../../src/base/errors.ts';
+import { skip } from './skip.ts';
 
 export const IS_WINDOWS = process.platform === 'win32';
 

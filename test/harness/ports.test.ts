@@ -3,8 +3,8 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { promisify } from 'node:util';
 import { expect } from 'chai';
-import { freeBasePort, freePorts } from './ports.js';
-import { projectRoot } from './project-root.js';
+import { freeBasePort, freePorts } from './ports.ts';
+import { projectRoot } from './project-root.ts';
 
 describe('free ports', () => {
   it('are not given to another process, although nothing listens on them', async () => {

@@ -1,6 +1,6 @@
 import { mkdirSync, mkdtempSync, rmSync, statfsSync } from 'node:fs';
 import { join } from 'node:path';
-import { projectRoot } from './project-root.js';
+import { projectRoot } from './project-root.ts';
 
 /** The statfs(2) types of in-memory file systems, where fsync is free. */
 const TMPFS_TYPES = new Set([0x01021994, 0x858458f6]);

@@ -1,4 +1,4 @@
-import type { Random } from '../../src/base/random.js';
+import type { Random } from '../../src/base/random.ts';
 
 /** A seeded random generator (mulberry32). The same seed gives the same values on every machine. */
 export class SeededRandom implements Random {

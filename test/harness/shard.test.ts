@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { parseShard } from './shard.js';
+import { parseShard } from './shard.ts';
 
 describe('parseShard', () => {
   const cases = [0, 1, 2, 3, 4, 5, 6];

@@ -1,4 +1,4 @@
-import { type Clock, type Instant, systemClock } from '../../src/base/clock.js';
+import { type Clock, type Instant, systemClock } from '../../src/base/clock.ts';
 
 interface Timer {
   readonly atMs: number;

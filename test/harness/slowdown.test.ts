@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { scaled, SLOWDOWN, slowdownOf } from './slowdown.js';
+import { scaled, SLOWDOWN, slowdownOf } from './slowdown.ts';
 
 describe('limits for slower machines', () => {
   it('keeps a limit as it is on a fast machine', () => {

@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
-import { projectRoot } from './project-root.js';
+import { projectRoot } from './project-root.ts';
 
 /** How much slower this machine is than the one for which the tests state their limits. Factors are at least 1. */
 export interface Slowdown {

@@ -1,4 +1,4 @@
-import { messageOf } from '../../src/base/errors.js';
+import { messageOf } from '../../src/base/errors.ts';
 
 const POLL_EVERY_MS = 25;
 /** This limit is generous, so that on a slow machine the test's own timeout expires first. */

@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
-import { projectRoot } from './project-root.js';
+import { projectRoot } from './project-root.ts';
 
 /** The commands in CONTRIBUTING.md fill the first folder. Clones in the same parent folder can share the second. */
 const PARENT_FOLDERS = ['node_modules/.cache/upstream', '../shared/conformance'];

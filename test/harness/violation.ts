@@ -1,4 +1,4 @@
-import { showViolations, type Violation } from '../../src/verify/history.js';
+import { showViolations, type Violation } from '../../src/verify/history.ts';
 
 /** The CI stage runner looks for this marker in the output of every job. */
 export const VIOLATION_MARKER = 'GUARANTEE VIOLATED';

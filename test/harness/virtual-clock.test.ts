@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { VirtualClock } from './virtual-clock.js';
+import { VirtualClock } from './virtual-clock.ts';
 
 describe('VirtualClock', () => {
   it('fires timers at their due time, and simultaneous ones in creation order', () => {

@@ -1,5 +1,5 @@
-import type { Clock, Instant } from '../../src/base/clock.js';
-import { nextTurn } from './until.js';
+import type { Clock, Instant } from '../../src/base/clock.ts';
+import { nextTurn } from './until.ts';
 
 type Timer = { readonly atMs: number; readonly fire: () => void };
 

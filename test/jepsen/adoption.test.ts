@@ -1,15 +1,15 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { SeqClient } from '../../src/client/client.js';
-import { blocksOf } from '../harness/blocks.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { run } from '../harness/processes/run.js';
-import { SqlPool } from '../harness/processes/sql-pool.js';
-import { type SqlServer, startSqlServer } from '../harness/processes/sql-server.js';
-import { projectRoot } from '../harness/project-root.js';
-import { skip } from '../harness/skip.js';
-import { violation } from '../harness/violation.js';
+import { SeqClient } from '../../src/client/client.ts';
+import { blocksOf } from '../harness/blocks.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { run } from '../harness/processes/run.ts';
+import { SqlPool } from '../harness/processes/sql-pool.ts';
+import { type SqlServer, startSqlServer } from '../harness/processes/sql-server.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { skip } from '../harness/skip.ts';
+import { violation } from '../harness/violation.ts';
 
 const BLOCKS = blocksOf(readFileSync(join(projectRoot, 'docs', 'migration.md'), 'utf8'));
 const OLD_CURSOR = 5n;

@@ -1,16 +1,16 @@
 import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { SeqClient } from '../../src/client/client.js';
-import { checkHistory } from '../../src/verify/check-history.js';
-import { type Ran, TestCluster } from '../harness/cluster/cluster.js';
-import { History } from '../harness/history/history.js';
-import { CallLoad, CONTENDED } from '../harness/load/call-load.js';
-import { pause, until } from '../harness/until.js';
-import { markViolations, violation } from '../harness/violation.js';
-import { expectSeq } from '../harness/expect-seq.js';
-import { readSnapshotFile, stateOf } from '../../src/store/snapshot/file.js';
-import { ServedNode } from '../harness/cluster/served-node.js';
+import { SeqClient } from '../../src/client/client.ts';
+import { checkHistory } from '../../src/verify/check-history.ts';
+import { type Ran, TestCluster } from '../harness/cluster/cluster.ts';
+import { History } from '../harness/history/history.ts';
+import { CallLoad, CONTENDED } from '../harness/load/call-load.ts';
+import { pause, until } from '../harness/until.ts';
+import { markViolations, violation } from '../harness/violation.ts';
+import { expectSeq } from '../harness/expect-seq.ts';
+import { readSnapshotFile, stateOf } from '../../src/store/snapshot/file.ts';
+import { ServedNode } from '../harness/cluster/served-node.ts';
 
 const SECTIONS = 6;
 const UIDS_PER_SECTION = 100;

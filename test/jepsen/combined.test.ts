@@ -1,16 +1,16 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { expect } from 'chai';
-import { SeqClient } from '../../src/client/client.js';
-import { writeQuarantine } from '../../src/store/storage/data-dir.js';
-import { checkHistory } from '../../src/verify/check-history.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { ServedNode } from '../harness/cluster/served-node.js';
-import { History } from '../harness/history/history.js';
-import { RespClient } from '../harness/interfaces/resp.js';
-import { CallLoad, ONE_CALLER_EACH } from '../harness/load/call-load.js';
-import { eventually, pause } from '../harness/until.js';
-import { markViolations, violation } from '../harness/violation.js';
-import { expectSeq } from '../harness/expect-seq.js';
+import { SeqClient } from '../../src/client/client.ts';
+import { writeQuarantine } from '../../src/store/storage/data-dir.ts';
+import { checkHistory } from '../../src/verify/check-history.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { ServedNode } from '../harness/cluster/served-node.ts';
+import { History } from '../harness/history/history.ts';
+import { RespClient } from '../harness/interfaces/resp.ts';
+import { CallLoad, ONE_CALLER_EACH } from '../harness/load/call-load.ts';
+import { eventually, pause } from '../harness/until.ts';
+import { markViolations, violation } from '../harness/violation.ts';
+import { expectSeq } from '../harness/expect-seq.ts';
 
 /** These uids are spread over the whole range, so that every AllocSvr owns some. */
 const BUSY_UIDS = Array.from({ length: 6 }, (_, at) => BigInt(at) * 800_000_000n);

@@ -2,10 +2,10 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { expect } from 'chai';
-import type { Block } from '../harness/blocks.js';
-import { runProgram } from '../harness/cluster/cluster.js';
-import { projectRoot } from '../harness/project-root.js';
-import { makeScratch } from '../harness/scratch.js';
+import type { Block } from '../harness/blocks.ts';
+import { runProgram } from '../harness/cluster/cluster.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { makeScratch } from '../harness/scratch.ts';
 
 /** Joins blocks of the manual into one module, replaces its addresses, checks its types, and imports it. */
 export async function compileRecipes<Recipes>(

@@ -1,17 +1,17 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { SeqError } from '../../src/base/errors.js';
-import { checkHistory, showViolations } from '../../src/verify/check-history.js';
-import type { Fault, RecordedOperation } from '../../src/verify/history.js';
-import { timelineHtml } from '../../src/verify/timeline.js';
-import { History } from '../harness/history/history.js';
-import { withLostAttempts } from '../harness/history/lost-attempts.js';
-import { CallLoad, CONTENDED, gatewayWorkerOf } from '../harness/load/call-load.js';
-import { until } from '../harness/until.js';
-import { RedisLoad } from './redis-load.js';
-import { SetMapLoad } from './set-map-load.js';
-import type { Findings, Workload, WorkloadCounts } from './workload.js';
-import { SECTIONS, UIDS_PER_SECTION, type World } from './world.js';
+import { SeqError } from '../../src/base/errors.ts';
+import { checkHistory, showViolations } from '../../src/verify/check-history.ts';
+import type { Fault, RecordedOperation } from '../../src/verify/history.ts';
+import { timelineHtml } from '../../src/verify/timeline.ts';
+import { History } from '../harness/history/history.ts';
+import { withLostAttempts } from '../harness/history/lost-attempts.ts';
+import { CallLoad, CONTENDED, gatewayWorkerOf } from '../harness/load/call-load.ts';
+import { until } from '../harness/until.ts';
+import { RedisLoad } from './redis-load.ts';
+import { SetMapLoad } from './set-map-load.ts';
+import type { Findings, Workload, WorkloadCounts } from './workload.ts';
+import { SECTIONS, UIDS_PER_SECTION, type World } from './world.ts';
 
 /** This many operations must be answered before the first fault, to prove that the load is running. */
 const FLOW_COUNT_MIN = 200;

@@ -1,16 +1,16 @@
 import { spawn } from 'node:child_process';
 import { mkdirSync, readdirSync, renameSync, rmSync } from 'node:fs';
 import { expect } from 'chai';
-import { messageOf } from '../../src/base/errors.js';
-import { SeqClient } from '../../src/client/client.js';
-import { NO_CLUSTER } from '../../src/model/no-cluster.js';
-import { PROGRAM } from '../harness/cluster/node-process.js';
-import { SERVE_OFFSETS, ServedNode, type ServedOptions } from '../harness/cluster/served-node.js';
-import { RespClient } from '../harness/interfaces/resp.js';
-import { need } from '../harness/processes/tools.js';
-import { pause, until } from '../harness/until.js';
-import { violation } from '../harness/violation.js';
-import { Machines } from './machines.js';
+import { messageOf } from '../../src/base/errors.ts';
+import { SeqClient } from '../../src/client/client.ts';
+import { NO_CLUSTER } from '../../src/model/no-cluster.ts';
+import { PROGRAM } from '../harness/cluster/node-process.ts';
+import { SERVE_OFFSETS, ServedNode, type ServedOptions } from '../harness/cluster/served-node.ts';
+import { RespClient } from '../harness/interfaces/resp.ts';
+import { need } from '../harness/processes/tools.ts';
+import { pause, until } from '../harness/until.ts';
+import { violation } from '../harness/violation.ts';
+import { Machines } from './machines.ts';
 
 /** Stores that create a cluster by themselves would serve within this time. */
 const WATCH_MS = 4_000;

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { runCrowd } from '../harness/load/crowd.js';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { runCrowd } from '../harness/load/crowd.ts';
 
 const CLIENTS = 1_000;
 /** The limit is generous because the machine may be busy. `npm run scale -- --clients 1000` checks the goal of 5 s. */

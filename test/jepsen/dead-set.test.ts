@@ -1,10 +1,10 @@
 import { expect } from 'chai';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { encode, RespClient } from '../harness/interfaces/resp.js';
-import { cpuMicrosOf } from '../harness/processes/process-figures.js';
-import { skip } from '../harness/skip.js';
-import { SLOWDOWN } from '../harness/slowdown.js';
-import { pause, until } from '../harness/until.js';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { encode, RespClient } from '../harness/interfaces/resp.ts';
+import { cpuMicrosOf } from '../harness/processes/process-figures.ts';
+import { skip } from '../harness/skip.ts';
+import { SLOWDOWN } from '../harness/slowdown.ts';
+import { pause, until } from '../harness/until.ts';
 
 const SET_SIZE = 100_000;
 const FOLLOWED_COUNT = 50_000;

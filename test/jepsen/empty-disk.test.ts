@@ -1,10 +1,10 @@
 import { mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { expect } from 'chai';
-import { findIdentity } from '../../src/store/storage/data-dir.js';
-import { ServedNode } from '../harness/cluster/served-node.js';
-import { pause } from '../harness/until.js';
-import { violation } from '../harness/violation.js';
-import { Machines } from './machines.js';
+import { findIdentity } from '../../src/store/storage/data-dir.ts';
+import { ServedNode } from '../harness/cluster/served-node.ts';
+import { pause } from '../harness/until.ts';
+import { violation } from '../harness/violation.ts';
+import { Machines } from './machines.ts';
 
 /** This is longer than a single founder would need to bootstrap a new cluster and serve from it. */
 const WATCH_MS = 5_000;

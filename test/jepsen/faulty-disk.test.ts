@@ -3,10 +3,10 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { projectRoot } from '../harness/project-root.js';
-import { SeededRandom } from '../harness/seeded-random.js';
-import { skip } from '../harness/skip.js';
-import { buildShim, FaultyDisk, whyNoShim } from './faulty-disk.js';
+import { projectRoot } from '../harness/project-root.ts';
+import { SeededRandom } from '../harness/seeded-random.ts';
+import { skip } from '../harness/skip.ts';
+import { buildShim, FaultyDisk, whyNoShim } from './faulty-disk.ts';
 
 /** With this random source, a power loss keeps none of the unsynced data. */
 const KEEPS_NOTHING = Object.assign(new SeededRandom(1), { below: () => 0 });

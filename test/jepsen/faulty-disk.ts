@@ -14,9 +14,9 @@ import {
   writeSync,
 } from 'node:fs';
 import { join } from 'node:path';
-import { messageOf } from '../../src/base/errors.js';
-import type { Random } from '../../src/base/random.js';
-import { projectRoot } from '../harness/project-root.js';
+import { messageOf } from '../../src/base/errors.ts';
+import type { Random } from '../../src/base/random.ts';
+import { projectRoot } from '../harness/project-root.ts';
 
 /** The byte offset of each field of `struct control` in shim/faulty-disk.c. CONTROL_BYTES is the struct's size. */
 const AT = {

@@ -1,10 +1,10 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { DEFAULT_PORT } from '../../src/cli/connect/connection.js';
-import { projectRoot } from '../harness/project-root.js';
-import { eventually, pause } from '../harness/until.js';
-import { THREE, ThreeMachines } from './three-machines.js';
+import { DEFAULT_PORT } from '../../src/cli/connect/connection.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { eventually, pause } from '../harness/until.ts';
+import { THREE, ThreeMachines } from './three-machines.ts';
 
 const PAGE = readFileSync(join(projectRoot, 'docs/operations/three-machines.md'), 'utf8');
 const ROWS = [...PAGE.matchAll(/^\| (7\d{3}(?:, 7\d{3})*) \|/gm)].map(([, ports]) => ports!);

@@ -1,12 +1,12 @@
 import { promises as dns } from 'node:dns';
 import { expect } from 'chai';
-import { SeqClient } from '../../src/client/client.js';
-import { splitAddress } from '../../src/model/address.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { Proxy, type ProxyRoute } from '../harness/network/proxy.js';
-import { skip } from '../harness/skip.js';
-import { scaled } from '../harness/slowdown.js';
-import { until } from '../harness/until.js';
+import { SeqClient } from '../../src/client/client.ts';
+import { splitAddress } from '../../src/model/address.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { Proxy, type ProxyRoute } from '../harness/network/proxy.ts';
+import { skip } from '../harness/skip.ts';
+import { scaled } from '../harness/slowdown.ts';
+import { until } from '../harness/until.ts';
 
 const GOAL_MS = scaled(1_500, { timerMs: 1_000 });
 const [OLD_HOST, NEW_HOST] = ['127.0.0.1', '127.0.0.2'];

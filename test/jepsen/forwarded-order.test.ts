@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { RespClient, type Value } from '../harness/interfaces/resp.js';
-import { SeededRandom } from '../harness/seeded-random.js';
-import { pause } from '../harness/until.js';
-import { violation } from '../harness/violation.js';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { RespClient, type Value } from '../harness/interfaces/resp.ts';
+import { SeededRandom } from '../harness/seeded-random.ts';
+import { pause } from '../harness/until.ts';
+import { violation } from '../harness/violation.ts';
 
 const SEED = Number(process.env['SEED'] ?? 1);
 const UID = 7;

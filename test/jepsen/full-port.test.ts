@@ -1,10 +1,10 @@
 import { expect } from 'chai';
-import { SeqClient } from '../../src/client/client.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { untilReady } from '../harness/cluster/fronted-clusters.js';
-import { readPage } from '../harness/interfaces/metrics-page.js';
-import { encode, RespClient } from '../harness/interfaces/resp.js';
-import { until, untilTrue } from '../harness/until.js';
+import { SeqClient } from '../../src/client/client.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { untilReady } from '../harness/cluster/fronted-clusters.ts';
+import { readPage } from '../harness/interfaces/metrics-page.ts';
+import { encode, RespClient } from '../harness/interfaces/resp.ts';
+import { until, untilTrue } from '../harness/until.ts';
 
 /** The manual's limits on followed counters, for one anonymous connection and for one AllocSvr. */
 const PORT_MAX = 100_000;

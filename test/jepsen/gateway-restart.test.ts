@@ -1,12 +1,12 @@
 import { expect } from 'chai';
 import { Redis } from 'ioredis';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { startBalancerOfAllPorts } from '../harness/cluster/balancers.js';
-import { untilReady } from '../harness/cluster/fronted-clusters.js';
-import { callDuring, CONNECTION_AGE_MS } from '../harness/load/gateway-callers.js';
-import { findProgram } from '../harness/processes/find-program.js';
-import { pause, until } from '../harness/until.js';
-import { skip } from '../harness/skip.js';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { startBalancerOfAllPorts } from '../harness/cluster/balancers.ts';
+import { untilReady } from '../harness/cluster/fronted-clusters.ts';
+import { callDuring, CONNECTION_AGE_MS } from '../harness/load/gateway-callers.ts';
+import { findProgram } from '../harness/processes/find-program.ts';
+import { pause, until } from '../harness/until.ts';
+import { skip } from '../harness/skip.ts';
 
 /** HAProxy checks a gateway every second. */
 const NOTICED_MS = 2_000;

@@ -2,10 +2,10 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { type Ran, TestCluster } from '../harness/cluster/cluster.js';
-import { skip } from '../harness/skip.js';
-import { eventually, pause } from '../harness/until.js';
-import { buildShim, FaultyDisk, whyNoShim } from './faulty-disk.js';
+import { type Ran, TestCluster } from '../harness/cluster/cluster.ts';
+import { skip } from '../harness/skip.ts';
+import { eventually, pause } from '../harness/until.ts';
+import { buildShim, FaultyDisk, whyNoShim } from './faulty-disk.ts';
 
 const TEST_LIMIT_MS = 180_000;
 

@@ -1,8 +1,8 @@
 import { renameSync, rmSync } from 'node:fs';
 import { expect } from 'chai';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { freePorts } from '../harness/ports.js';
-import { until } from '../harness/until.js';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { freePorts } from '../harness/ports.ts';
+import { until } from '../harness/until.ts';
 
 const LIMIT_MS = 60_000;
 const STRAYS = ['store-1', 'alloc-1'];

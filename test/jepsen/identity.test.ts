@@ -1,10 +1,10 @@
 import { readFileSync, renameSync, rmSync } from 'node:fs';
 import { expect } from 'chai';
-import { SeqClient } from '../../src/client/client.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { until } from '../harness/until.js';
-import { violation } from '../harness/violation.js';
-import { expectSeq } from '../harness/expect-seq.js';
+import { SeqClient } from '../../src/client/client.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { until } from '../harness/until.ts';
+import { violation } from '../harness/violation.ts';
+import { expectSeq } from '../harness/expect-seq.ts';
 
 const LIMIT_MS = 30_000;
 

@@ -4,12 +4,12 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import type { Context } from 'mocha';
 import pg from 'pg';
-import { findProgram } from '../harness/processes/find-program.js';
-import { startPostgresServer } from '../harness/processes/postgres.js';
-import { projectRoot } from '../harness/project-root.js';
-import { type Ran, runProgram, TestCluster } from '../harness/cluster/cluster.js';
-import { skip } from '../harness/skip.js';
-import { outcomeOfCheck, violation } from '../harness/violation.js';
+import { findProgram } from '../harness/processes/find-program.ts';
+import { startPostgresServer } from '../harness/processes/postgres.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { type Ran, runProgram, TestCluster } from '../harness/cluster/cluster.ts';
+import { skip } from '../harness/skip.ts';
+import { outcomeOfCheck, violation } from '../harness/violation.ts';
 
 const EXAMPLE = join(projectRoot, 'dist', 'examples', 'inbox-sync', 'main.js');
 

@@ -1,12 +1,12 @@
 import { expect } from 'chai';
-import { messageOf } from '../../src/base/errors.js';
-import { SeqClient } from '../../src/client/client.js';
-import { Seqctl } from '../harness/releases/seqctl.js';
-import { projectRoot } from '../harness/project-root.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { until } from '../harness/until.js';
-import { expectSeq } from '../harness/expect-seq.js';
-import { violation } from '../harness/violation.js';
+import { messageOf } from '../../src/base/errors.ts';
+import { SeqClient } from '../../src/client/client.ts';
+import { Seqctl } from '../harness/releases/seqctl.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { until } from '../harness/until.ts';
+import { expectSeq } from '../harness/expect-seq.ts';
+import { violation } from '../harness/violation.ts';
 
 const KEY = 'inbox/ada';
 const LIMIT_MS = 20_000;

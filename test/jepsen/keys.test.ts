@@ -1,9 +1,9 @@
 import { renameSync } from 'node:fs';
 import { expect } from 'chai';
-import { SeqClient } from '../../src/client/client.js';
-import { SeededRandom } from '../harness/seeded-random.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { violation } from '../harness/violation.js';
+import { SeqClient } from '../../src/client/client.ts';
+import { SeededRandom } from '../harness/seeded-random.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { violation } from '../harness/violation.ts';
 
 const KEY_COUNT = 100_000;
 const BATCH_SIZE = 500;

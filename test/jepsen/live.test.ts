@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { skip } from '../harness/skip.js';
-import { machineLimits, NEMESES } from './nemesis/all.js';
-import { runOnce } from './run.js';
-import { showCounts } from './workload.js';
+import { skip } from '../harness/skip.ts';
+import { machineLimits, NEMESES } from './nemesis/all.ts';
+import { runOnce } from './run.ts';
+import { showCounts } from './workload.ts';
 
 const SECONDS = 4;
 

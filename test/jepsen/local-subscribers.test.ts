@@ -1,8 +1,8 @@
 import { expect } from 'chai';
 import { Redis } from 'ioredis';
-import { SeqClient } from '../../src/client/client.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { until } from '../harness/until.js';
+import { SeqClient } from '../../src/client/client.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { until } from '../harness/until.ts';
 
 const CHANNEL_COUNT = 50_000;
 const WRITTEN_KEYS = Array.from({ length: 20 }, (_, at) => `inbox/${at * 2_500}`);

@@ -2,16 +2,16 @@ import { cpSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { loadConfig } from '../../src/config/config.js';
-import type { ClusterReport } from '../../src/admin/cluster-health.js';
-import { SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.js';
-import { RespClient } from '../harness/interfaces/resp.js';
-import type { Network } from '../harness/network/network.js';
-import { freeBasePort } from '../harness/ports.js';
-import { run } from '../harness/processes/run.js';
-import { projectRoot } from '../harness/project-root.js';
-import { Seqctl, type Told } from '../harness/releases/seqctl.js';
-import { makeScratch } from '../harness/scratch.js';
+import { loadConfig } from '../../src/config/config.ts';
+import type { ClusterReport } from '../../src/admin/cluster-health.ts';
+import { SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.ts';
+import { RespClient } from '../harness/interfaces/resp.ts';
+import type { Network } from '../harness/network/network.ts';
+import { freeBasePort } from '../harness/ports.ts';
+import { run } from '../harness/processes/run.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { Seqctl, type Told } from '../harness/releases/seqctl.ts';
+import { makeScratch } from '../harness/scratch.ts';
 
 const REPLY_LIMIT_MS = 1_000;
 const ADMIN_OFFSETS = [101, 121];

@@ -1,13 +1,13 @@
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { messageOf } from '../../src/base/errors.js';
-import { closingLineOf, printFinding } from '../harness/counts.js';
-import { SeededRandom } from '../harness/seeded-random.js';
-import { parseShard } from '../harness/shard.js';
-import { machineLimits, NEMESES, STORE_NEMESES } from './nemesis/all.js';
-import type { Nemesis } from './nemesis/nemesis.js';
-import { runOnce, type RunReport } from './run.js';
-import { showCounts } from './workload.js';
+import { messageOf } from '../../src/base/errors.ts';
+import { closingLineOf, printFinding } from '../harness/counts.ts';
+import { SeededRandom } from '../harness/seeded-random.ts';
+import { parseShard } from '../harness/shard.ts';
+import { machineLimits, NEMESES, STORE_NEMESES } from './nemesis/all.ts';
+import type { Nemesis } from './nemesis/nemesis.ts';
+import { runOnce, type RunReport } from './run.ts';
+import { showCounts } from './workload.ts';
 
 const USAGE = `npm run jepsen -- [--seed S] [--seconds T] [--nemesis LIST] [--campaign N] [--stores 3|5] [--allocs N] \
 [--combined] [--loopback] [--out DIR]

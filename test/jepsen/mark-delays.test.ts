@@ -1,14 +1,14 @@
 import { type ChildProcess, fork } from 'node:child_process';
 import { expect } from 'chai';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import type { Database } from '../harness/processes/mark-database.js';
-import { scaled } from '../harness/slowdown.js';
-import { violation } from '../harness/violation.js';
-import type { ApplicationLog, ApplicationSettings } from './mark/application.js';
-import { BUSY_WORKLOADS, type BusyWorkload } from './mark/busy-workloads.js';
-import { describeOn } from './mark/suite.js';
-import { machineMs } from './readers/service.js';
-import { quantileOf } from './readers/trail.js';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import type { Database } from '../harness/processes/mark-database.ts';
+import { scaled } from '../harness/slowdown.ts';
+import { violation } from '../harness/violation.ts';
+import type { ApplicationLog, ApplicationSettings } from './mark/application.ts';
+import { BUSY_WORKLOADS, type BusyWorkload } from './mark/busy-workloads.ts';
+import { describeOn } from './mark/suite.ts';
+import { machineMs } from './readers/service.ts';
+import { quantileOf } from './readers/trail.ts';
 
 const ROW_LIMIT_MS = scaled(1_000);
 const CURSOR_LIMIT_MS = scaled(3_000, { timerMs: 2_000 });

@@ -1,4 +1,4 @@
-import { describeMistakes } from './mark/mistakes.js';
-import { describeOn } from './mark/suite.js';
+import { describeMistakes } from './mark/mistakes.ts';
+import { describeOn } from './mark/suite.ts';
 
 describeOn('PostgreSQL', describeMistakes);

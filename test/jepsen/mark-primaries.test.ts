@@ -1,11 +1,11 @@
 import { existsSync } from 'node:fs';
 import { expect } from 'chai';
 import type { Context } from 'mocha';
-import { freePort } from '../harness/ports.js';
-import { Database, tryRaise } from '../harness/processes/mark-database.js';
-import type { Product } from '../harness/processes/sql-pool.js';
-import { startSqlServer } from '../harness/processes/sql-server.js';
-import { skip } from '../harness/skip.js';
+import { freePort } from '../harness/ports.ts';
+import { Database, tryRaise } from '../harness/processes/mark-database.ts';
+import type { Product } from '../harness/processes/sql-pool.ts';
+import { startSqlServer } from '../harness/processes/sql-server.ts';
+import { skip } from '../harness/skip.ts';
 
 const GALERA = '/usr/lib/galera/libgalera_smm.so';
 const REFUSAL = 'the mark does not cover several primaries';

@@ -1,3 +1,3 @@
-import { describeAllRules } from './mark/all-rules.js';
+import { describeAllRules } from './mark/all-rules.ts';
 
 for (const product of ['PostgreSQL', 'MySQL', 'MariaDB'] as const) describeAllRules(product);

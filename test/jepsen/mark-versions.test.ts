@@ -1,4 +1,4 @@
-import { describeAllRules } from './mark/all-rules.js';
+import { describeAllRules } from './mark/all-rules.ts';
 
 describeAllRules('PostgreSQL', '18');
 describeAllRules('MySQL', '8.4');

@@ -1,12 +1,12 @@
 import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import type { StoreStatus } from '../../src/rpc/gen/seqsvr/v1/admin.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { freePorts } from '../harness/ports.js';
-import { StoreLoad } from './store-load.js';
-import { pause, until } from '../harness/until.js';
-import { violation } from '../harness/violation.js';
+import type { StoreStatus } from '../../src/rpc/gen/seqsvr/v1/admin.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { freePorts } from '../harness/ports.ts';
+import { StoreLoad } from './store-load.ts';
+import { pause, until } from '../harness/until.ts';
+import { violation } from '../harness/violation.ts';
 
 const SECTIONS = 3_000;
 /** The log is kept so short that a member needs a snapshot after even a brief absence. */

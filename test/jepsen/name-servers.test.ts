@@ -1,15 +1,15 @@
 import { renameSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect } from 'chai';
-import { KnownStoresFile } from '../../src/alloc/known-stores.js';
-import { SeqClient } from '../../src/client/client.js';
-import { DNS_CACHE_MS } from '../../src/daemon/dns-caches.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { PROGRAM } from '../harness/cluster/node-process.js';
-import { type DnsState, fakeDns } from '../harness/network/fake-dns.js';
-import { run } from '../harness/processes/run.js';
-import { projectRoot } from '../harness/project-root.js';
-import { until } from '../harness/until.js';
+import { KnownStoresFile } from '../../src/alloc/known-stores.ts';
+import { SeqClient } from '../../src/client/client.ts';
+import { DNS_CACHE_MS } from '../../src/daemon/dns-caches.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { PROGRAM } from '../harness/cluster/node-process.ts';
+import { type DnsState, fakeDns } from '../harness/network/fake-dns.ts';
+import { run } from '../harness/processes/run.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { until } from '../harness/until.ts';
 
 const PRELOAD = join(projectRoot, 'dist/test/harness/network/fake-dns.js');
 /** How long a DNS lookup takes while the first of two name servers is down. */

@@ -1,17 +1,17 @@
 import { cpSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { SeqClient } from '../../src/client/client.js';
-import { findIdentity } from '../../src/store/storage/data-dir.js';
-import { ServedNode } from '../harness/cluster/served-node.js';
-import { withDateShift } from '../harness/date-shift.js';
-import { expectSeq } from '../harness/expect-seq.js';
-import { SeededRandom } from '../harness/seeded-random.js';
-import { skip } from '../harness/skip.js';
-import { eventually } from '../harness/until.js';
-import { violation } from '../harness/violation.js';
-import { buildShim, FaultyDisk, whyNoShim } from './faulty-disk.js';
-import { Machines } from './machines.js';
+import { SeqClient } from '../../src/client/client.ts';
+import { findIdentity } from '../../src/store/storage/data-dir.ts';
+import { ServedNode } from '../harness/cluster/served-node.ts';
+import { withDateShift } from '../harness/date-shift.ts';
+import { expectSeq } from '../harness/expect-seq.ts';
+import { SeededRandom } from '../harness/seeded-random.ts';
+import { skip } from '../harness/skip.ts';
+import { eventually } from '../harness/until.ts';
+import { violation } from '../harness/violation.ts';
+import { buildShim, FaultyDisk, whyNoShim } from './faulty-disk.ts';
+import { Machines } from './machines.ts';
 
 const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;

@@ -1,10 +1,10 @@
 import { expect } from 'chai';
-import { checkHistory } from '../../src/verify/check-history.js';
-import { type Ran, TestCluster } from '../harness/cluster/cluster.js';
-import { History } from '../harness/history/history.js';
-import { pause, until } from '../harness/until.js';
-import { CallLoad, CONTENDED } from '../harness/load/call-load.js';
-import { markViolations, violation } from '../harness/violation.js';
+import { checkHistory } from '../../src/verify/check-history.ts';
+import { type Ran, TestCluster } from '../harness/cluster/cluster.ts';
+import { History } from '../harness/history/history.ts';
+import { pause, until } from '../harness/until.ts';
+import { CallLoad, CONTENDED } from '../harness/load/call-load.ts';
+import { markViolations, violation } from '../harness/violation.ts';
 
 const SECTIONS = 12;
 const UIDS_PER_SECTION = 100;

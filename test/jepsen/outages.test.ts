@@ -1,16 +1,16 @@
 import { connect } from 'node:net';
 import { expect } from 'chai';
-import { splitAddress } from '../../src/model/address.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { freeServePort, SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.js';
-import { RespClient } from '../harness/interfaces/resp.js';
-import { Network } from '../harness/network/network.js';
-import { limitCpu, whyNoCpuLimit } from '../harness/processes/cpu-limit.js';
-import { makeScratch } from '../harness/scratch.js';
-import { skip } from '../harness/skip.js';
-import { scaled, SLOWDOWN } from '../harness/slowdown.js';
-import { eventually, pause, until } from '../harness/until.js';
-import { violation } from '../harness/violation.js';
+import { splitAddress } from '../../src/model/address.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { freeServePort, SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.ts';
+import { RespClient } from '../harness/interfaces/resp.ts';
+import { Network } from '../harness/network/network.ts';
+import { limitCpu, whyNoCpuLimit } from '../harness/processes/cpu-limit.ts';
+import { makeScratch } from '../harness/scratch.ts';
+import { skip } from '../harness/skip.ts';
+import { scaled, SLOWDOWN } from '../harness/slowdown.ts';
+import { eventually, pause, until } from '../harness/until.ts';
+import { violation } from '../harness/violation.ts';
 
 const CPU_SHARE = SLOWDOWN.cpu / 8;
 const CALLS_PER_SECOND = 500;

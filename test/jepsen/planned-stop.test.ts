@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { DEFAULT_SECTIONS, liveStop } from '../harness/cluster/planned-stop.js';
-import { scaled, SLOWDOWN } from '../harness/slowdown.js';
+import { DEFAULT_SECTIONS, liveStop } from '../harness/cluster/planned-stop.ts';
+import { scaled, SLOWDOWN } from '../harness/slowdown.ts';
 
 /** `npm run scale -- --stop` measures a stop on a quiet machine. This limit is far above that measurement. */
 const LIMIT_MS = scaled(12_000);

@@ -2,16 +2,16 @@ import { Agent } from 'node:http';
 import { isDeepStrictEqual } from 'node:util';
 import { expect } from 'chai';
 import { Redis } from 'ioredis';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { startPrimaryBalancer } from '../harness/cluster/balancers.js';
-import { keysOf, untilReady } from '../harness/cluster/fronted-clusters.js';
-import { RespClient } from '../harness/interfaces/resp.js';
-import { callDuring, post } from '../harness/load/gateway-callers.js';
-import { findProgram } from '../harness/processes/find-program.js';
-import { skip } from '../harness/skip.js';
-import { eventually, pause, until } from '../harness/until.js';
-import { violation } from '../harness/violation.js';
-import { expectSeq } from '../harness/expect-seq.js';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { startPrimaryBalancer } from '../harness/cluster/balancers.ts';
+import { keysOf, untilReady } from '../harness/cluster/fronted-clusters.ts';
+import { RespClient } from '../harness/interfaces/resp.ts';
+import { callDuring, post } from '../harness/load/gateway-callers.ts';
+import { findProgram } from '../harness/processes/find-program.ts';
+import { skip } from '../harness/skip.ts';
+import { eventually, pause, until } from '../harness/until.ts';
+import { violation } from '../harness/violation.ts';
+import { expectSeq } from '../harness/expect-seq.ts';
 
 const FOLLOW_LIMIT_MS = 20_000;
 /** HAProxy checks a node every second. */

@@ -7,17 +7,17 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import pg, { type Pool, type PoolClient } from 'pg';
-import type { Feed, Page, RowsRequest, SeqClient } from '../../src/client/client.js';
-import { MemorySeqServer } from '../../src/client/testing.js';
-import { blocksOf } from '../harness/blocks.js';
-import { findProgram } from '../harness/processes/find-program.js';
-import { findMySql, startMySql } from '../harness/processes/mysql.js';
-import { type PostgresServer, startPostgresServer } from '../harness/processes/postgres.js';
-import { projectRoot } from '../harness/project-root.js';
-import { skip } from '../harness/skip.js';
-import { eventually, untilTrue } from '../harness/until.js';
-import { violation } from '../harness/violation.js';
-import { compileRecipes } from './compile-recipes.js';
+import type { Feed, Page, RowsRequest, SeqClient } from '../../src/client/client.ts';
+import { MemorySeqServer } from '../../src/client/testing.ts';
+import { blocksOf } from '../harness/blocks.ts';
+import { findProgram } from '../harness/processes/find-program.ts';
+import { findMySql, startMySql } from '../harness/processes/mysql.ts';
+import { type PostgresServer, startPostgresServer } from '../harness/processes/postgres.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { skip } from '../harness/skip.ts';
+import { eventually, untilTrue } from '../harness/until.ts';
+import { violation } from '../harness/violation.ts';
+import { compileRecipes } from './compile-recipes.ts';
 
 const BLOCKS = ['readers.md', 'client-reference.md', 'endpoints.md'].flatMap((page) =>
   blocksOf(readFileSync(join(projectRoot, 'docs', page), 'utf8')),

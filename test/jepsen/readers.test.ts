@@ -1,10 +1,10 @@
 import { expect } from 'chai';
-import { MemorySeqServer } from '../../src/client/testing.js';
-import type { TestCluster } from '../harness/cluster/cluster.js';
-import { until } from '../harness/until.js';
-import { violation } from '../harness/violation.js';
-import { runLoad, showLoad } from './readers/load.js';
-import { connect, countMissed, Reader, startCluster, Table } from './readers/service.js';
+import { MemorySeqServer } from '../../src/client/testing.ts';
+import type { TestCluster } from '../harness/cluster/cluster.ts';
+import { until } from '../harness/until.ts';
+import { violation } from '../harness/violation.ts';
+import { runLoad, showLoad } from './readers/load.ts';
+import { connect, countMissed, Reader, startCluster, Table } from './readers/service.ts';
 
 const SETTINGS = { writeTimeoutMs: 1_000, seed: 1 };
 

@@ -1,8 +1,8 @@
 import { Redis } from 'ioredis';
-import { messageOf } from '../../src/base/errors.js';
-import { SeededRandom } from '../harness/seeded-random.js';
-import type { History } from '../harness/history/history.js';
-import { pause } from '../harness/until.js';
+import { messageOf } from '../../src/base/errors.ts';
+import { SeededRandom } from '../harness/seeded-random.ts';
+import type { History } from '../harness/history/history.ts';
+import { pause } from '../harness/until.ts';
 
 const PACE_MS = 10;
 const RECONNECT_PAUSE_MS = 50;

@@ -1,12 +1,12 @@
 import { expect } from 'chai';
-import { SeqClient } from '../../src/client/client.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { History } from '../harness/history/history.js';
-import { failedOf, lastSeqsOf } from '../harness/history/history-figures.js';
-import { CallLoad, ONE_CALLER_EACH } from '../harness/load/call-load.js';
-import { until } from '../harness/until.js';
-import { violation } from '../harness/violation.js';
-import { expectSeq } from '../harness/expect-seq.js';
+import { SeqClient } from '../../src/client/client.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { History } from '../harness/history/history.ts';
+import { failedOf, lastSeqsOf } from '../harness/history/history-figures.ts';
+import { CallLoad, ONE_CALLER_EACH } from '../harness/load/call-load.ts';
+import { until } from '../harness/until.ts';
+import { violation } from '../harness/violation.ts';
+import { expectSeq } from '../harness/expect-seq.ts';
 
 const LIMIT_MS = 15_000;
 const UID = 7n;

@@ -15,16 +15,16 @@ import {
 } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect } from 'chai';
-import { readSnapshotFile } from '../../src/store/snapshot/file.js';
-import type { BumpEstimate } from '../../src/store/snapshot/restart-state.js';
-import { findIdentity } from '../../src/store/storage/data-dir.js';
-import { runProgram } from '../harness/cluster/cluster.js';
-import { PROGRAM } from '../harness/cluster/node-process.js';
-import { freeServePort, SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.js';
-import { skip } from '../harness/skip.js';
-import { until } from '../harness/until.js';
-import { violation } from '../harness/violation.js';
-import { Machines } from './machines.js';
+import { readSnapshotFile } from '../../src/store/snapshot/file.ts';
+import type { BumpEstimate } from '../../src/store/snapshot/restart-state.ts';
+import { findIdentity } from '../../src/store/storage/data-dir.ts';
+import { runProgram } from '../harness/cluster/cluster.ts';
+import { PROGRAM } from '../harness/cluster/node-process.ts';
+import { freeServePort, SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.ts';
+import { skip } from '../harness/skip.ts';
+import { until } from '../harness/until.ts';
+import { violation } from '../harness/violation.ts';
+import { Machines } from './machines.ts';
 
 const SERVE_LIMIT_MS = 90_000;
 const IMAGE_USER = 65_532;

@@ -1,7 +1,7 @@
 import { cpSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { expect } from 'chai';
-import { eventually, pause } from '../harness/until.js';
-import { THREE, ThreeMachines } from './three-machines.js';
+import { eventually, pause } from '../harness/until.ts';
+import { THREE, ThreeMachines } from './three-machines.ts';
 
 describe('machines that return or are cloned', function () {
   const cluster = new ThreeMachines(this);

@@ -1,16 +1,16 @@
 import { appendFileSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { expect } from 'chai';
-import { SeqClient } from '../../src/client/client.js';
-import { loadConfig } from '../../src/config/config.js';
-import { ChannelPool } from '../../src/rpc/client/channel-pool.js';
-import { systemClock } from '../../src/base/clock.js';
-import { PlacementServiceService as Placement } from '../../src/rpc/gen/seqsvr/v1/placement.js';
-import { readBackups } from '../../src/store/snapshot/retention.js';
-import { runProgram } from '../harness/cluster/cluster.js';
-import { PROGRAM } from '../harness/cluster/node-process.js';
-import { ServedNode } from '../harness/cluster/served-node.js';
-import { eventually } from '../harness/until.js';
-import { Machines } from './machines.js';
+import { SeqClient } from '../../src/client/client.ts';
+import { loadConfig } from '../../src/config/config.ts';
+import { ChannelPool } from '../../src/rpc/client/channel-pool.ts';
+import { systemClock } from '../../src/base/clock.ts';
+import { PlacementServiceService as Placement } from '../../src/rpc/gen/seqsvr/v1/placement.ts';
+import { readBackups } from '../../src/store/snapshot/retention.ts';
+import { runProgram } from '../harness/cluster/cluster.ts';
+import { PROGRAM } from '../harness/cluster/node-process.ts';
+import { ServedNode } from '../harness/cluster/served-node.ts';
+import { eventually } from '../harness/until.ts';
+import { Machines } from './machines.ts';
 
 const TIMEOUT = '--timeout 40s';
 

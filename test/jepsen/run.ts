@@ -1,14 +1,14 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { messageOf } from '../../src/base/errors.js';
-import { SeededRandom } from '../harness/seeded-random.js';
-import { pause, until } from '../harness/until.js';
-import { violation } from '../harness/violation.js';
-import { CounterWorkload } from './counter-workload.js';
-import { BrokenGuarantee, type Nemesis, type Strike } from './nemesis/nemesis.js';
-import { SectionWorkload } from './section-workload.js';
-import type { Workload, WorkloadCounts } from './workload.js';
-import { type Ending, World } from './world.js';
+import { messageOf } from '../../src/base/errors.ts';
+import { SeededRandom } from '../harness/seeded-random.ts';
+import { pause, until } from '../harness/until.ts';
+import { violation } from '../harness/violation.ts';
+import { CounterWorkload } from './counter-workload.ts';
+import { BrokenGuarantee, type Nemesis, type Strike } from './nemesis/nemesis.ts';
+import { SectionWorkload } from './section-workload.ts';
+import type { Workload, WorkloadCounts } from './workload.ts';
+import { type Ending, World } from './world.ts';
 
 const AGREE_LIMIT_MS = 30_000;
 

@@ -1,15 +1,15 @@
-import { systemClock } from '../../src/base/clock.js';
-import { refusalOf, SeqError } from '../../src/base/errors.js';
-import { NEWEST_LEVEL } from '../../src/model/cluster-level.js';
-import { ChannelPool } from '../../src/rpc/client/channel-pool.js';
-import { callerVersionFromWire } from '../../src/rpc/codec/model.js';
-import type { Version } from '../../src/rpc/gen/seqsvr/v1/common.js';
-import { PlacementServiceService as Placement, type SectionView } from '../../src/rpc/gen/seqsvr/v1/placement.js';
-import { RouteServiceService as Route } from '../../src/rpc/gen/seqsvr/v1/seq.js';
-import { StoreServiceService as Store } from '../../src/rpc/gen/seqsvr/v1/store.js';
-import type { Caller } from '../../src/store/client/client.js';
-import type { RoutingRead } from '../harness/history/routing-reads.js';
-import type { SectionCall, SectionInput, SectionOutput, SectionRecord } from '../harness/history/section-record.js';
+import { systemClock } from '../../src/base/clock.ts';
+import { refusalOf, SeqError } from '../../src/base/errors.ts';
+import { NEWEST_LEVEL } from '../../src/model/cluster-level.ts';
+import { ChannelPool } from '../../src/rpc/client/channel-pool.ts';
+import { callerVersionFromWire } from '../../src/rpc/codec/model.ts';
+import type { Version } from '../../src/rpc/gen/seqsvr/v1/common.ts';
+import { PlacementServiceService as Placement, type SectionView } from '../../src/rpc/gen/seqsvr/v1/placement.ts';
+import { RouteServiceService as Route } from '../../src/rpc/gen/seqsvr/v1/seq.ts';
+import { StoreServiceService as Store } from '../../src/rpc/gen/seqsvr/v1/store.ts';
+import type { Caller } from '../../src/store/client/client.ts';
+import type { RoutingRead } from '../harness/history/routing-reads.ts';
+import type { SectionCall, SectionInput, SectionOutput, SectionRecord } from '../harness/history/section-record.ts';
 
 const ATTEMPT = { timeoutMs: 1_000 };
 

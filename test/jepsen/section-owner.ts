@@ -1,9 +1,9 @@
-import { systemClock } from '../../src/base/clock.js';
-import { refusalOf } from '../../src/base/errors.js';
-import { systemRandom } from '../../src/base/random.js';
-import type { AllocId, Incarnation } from '../../src/model/ids.js';
-import { type Caller, StoreClient } from '../../src/store/client/client.js';
-import { freePort } from '../harness/ports.js';
+import { systemClock } from '../../src/base/clock.ts';
+import { refusalOf } from '../../src/base/errors.ts';
+import { systemRandom } from '../../src/base/random.ts';
+import type { AllocId, Incarnation } from '../../src/model/ids.ts';
+import { type Caller, StoreClient } from '../../src/store/client/client.ts';
+import { freePort } from '../harness/ports.ts';
 
 const REGISTER = { timeoutMs: 30_000 };
 const RENEWAL = { timeoutMs: 1_000, moveOnAfterMs: 200 };

@@ -1,14 +1,14 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { messageOf } from '../../src/base/errors.js';
-import { findStaleRead } from '../harness/history/routing-reads.js';
-import { checkSection } from '../harness/history/section-record.js';
-import { SeededRandom } from '../harness/seeded-random.js';
-import { pause, until } from '../harness/until.js';
-import { type Change, type Ownership, SectionCalls } from './section-calls.js';
-import { SectionOwner } from './section-owner.js';
-import type { Findings, Workload, WorkloadCounts } from './workload.js';
-import { LEASE_MS, RAISE_BY, type World } from './world.js';
+import { messageOf } from '../../src/base/errors.ts';
+import { findStaleRead } from '../harness/history/routing-reads.ts';
+import { checkSection } from '../harness/history/section-record.ts';
+import { SeededRandom } from '../harness/seeded-random.ts';
+import { pause, until } from '../harness/until.ts';
+import { type Change, type Ownership, SectionCalls } from './section-calls.ts';
+import { SectionOwner } from './section-owner.ts';
+import type { Findings, Workload, WorkloadCounts } from './workload.ts';
+import { LEASE_MS, RAISE_BY, type World } from './world.ts';
 
 /** Few sections get all calls, so that the calls of one section overlap. */
 const SECTION_COUNT = 4;

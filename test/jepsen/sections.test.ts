@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import { skip } from '../harness/skip.js';
-import { machineLimits } from './nemesis/all.js';
-import { pausedLeader } from './nemesis/processes.js';
-import { runOnce, type RunReport } from './run.js';
-import { showCounts } from './workload.js';
+import { skip } from '../harness/skip.ts';
+import { machineLimits } from './nemesis/all.ts';
+import { pausedLeader } from './nemesis/processes.ts';
+import { runOnce, type RunReport } from './run.ts';
+import { showCounts } from './workload.ts';
 
 /** This is time for two or three faults. `npm run jepsen -- --allocs 0` runs for longer, and with all others. */
 const SECONDS = 6;

@@ -1,15 +1,15 @@
 import { cpSync, existsSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { expect } from 'chai';
-import { SeqClient } from '../../src/client/client.js';
-import { checkHistory } from '../../src/verify/check-history.js';
-import { type Ran, TestCluster } from '../harness/cluster/cluster.js';
-import { History } from '../harness/history/history.js';
-import { freePorts } from '../harness/ports.js';
-import { failedOf, lastSeqsOf, since } from '../harness/history/history-figures.js';
-import { CallLoad, ONE_CALLER_EACH } from '../harness/load/call-load.js';
-import { until } from '../harness/until.js';
-import { markViolations, violation } from '../harness/violation.js';
-import { expectSeq } from '../harness/expect-seq.js';
+import { SeqClient } from '../../src/client/client.ts';
+import { checkHistory } from '../../src/verify/check-history.ts';
+import { type Ran, TestCluster } from '../harness/cluster/cluster.ts';
+import { History } from '../harness/history/history.ts';
+import { freePorts } from '../harness/ports.ts';
+import { failedOf, lastSeqsOf, since } from '../harness/history/history-figures.ts';
+import { CallLoad, ONE_CALLER_EACH } from '../harness/load/call-load.ts';
+import { until } from '../harness/until.ts';
+import { markViolations, violation } from '../harness/violation.ts';
+import { expectSeq } from '../harness/expect-seq.ts';
 
 const SET_SIZE = 600;
 const [MAIN, WEST] = [0, 1];

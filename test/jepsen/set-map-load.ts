@@ -1,13 +1,13 @@
-import { systemClock } from '../../src/base/clock.js';
-import { SeqError } from '../../src/base/errors.js';
-import { ChannelPool } from '../../src/rpc/client/channel-pool.js';
-import { setMapToWire } from '../../src/rpc/codec/model.js';
-import { PlacementServiceService as Placement } from '../../src/rpc/gen/seqsvr/v1/placement.js';
-import type { Call } from '../harness/history/model.js';
-import { DEFAULT_LIMITS, search, type Verdict } from '../harness/history/search.js';
-import { type VersionedInput, type VersionedOutput, versionedRegister } from '../harness/history/versioned-register.js';
-import { SeededRandom } from '../harness/seeded-random.js';
-import { pause } from '../harness/until.js';
+import { systemClock } from '../../src/base/clock.ts';
+import { SeqError } from '../../src/base/errors.ts';
+import { ChannelPool } from '../../src/rpc/client/channel-pool.ts';
+import { setMapToWire } from '../../src/rpc/codec/model.ts';
+import { PlacementServiceService as Placement } from '../../src/rpc/gen/seqsvr/v1/placement.ts';
+import type { Call } from '../harness/history/model.ts';
+import { DEFAULT_LIMITS, search, type Verdict } from '../harness/history/search.ts';
+import { type VersionedInput, type VersionedOutput, versionedRegister } from '../harness/history/versioned-register.ts';
+import { SeededRandom } from '../harness/seeded-random.ts';
+import { pause } from '../harness/until.ts';
 
 const CALL_TIMEOUT_MS = 1_500;
 const PACE_MS = 150;

@@ -1,11 +1,11 @@
 import { expect } from 'chai';
-import { checkHistory } from '../../src/verify/check-history.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { History } from '../harness/history/history.js';
-import { failedOf, lastSeqsOf, latencyMs, since } from '../harness/history/history-figures.js';
-import { CallLoad, ONE_CALLER_EACH } from '../harness/load/call-load.js';
-import { pause, until } from '../harness/until.js';
-import { markViolations } from '../harness/violation.js';
+import { checkHistory } from '../../src/verify/check-history.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { History } from '../harness/history/history.ts';
+import { failedOf, lastSeqsOf, latencyMs, since } from '../harness/history/history-figures.ts';
+import { CallLoad, ONE_CALLER_EACH } from '../harness/load/call-load.ts';
+import { pause, until } from '../harness/until.ts';
+import { markViolations } from '../harness/violation.ts';
 
 const SECTIONS = 6;
 const UIDS_PER_SECTION = 100;

@@ -1,15 +1,15 @@
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { SeqClient } from '../../src/client/client.js';
-import { handOffActive, type Trigger } from '../harness/cluster/active-handoff.js';
-import { type Place, TestCluster } from '../harness/cluster/cluster.js';
-import { DEFAULT_SECTIONS, liveStop } from '../harness/cluster/planned-stop.js';
-import { makeScratch } from '../harness/scratch.js';
-import { skip } from '../harness/skip.js';
-import { scaled } from '../harness/slowdown.js';
-import { pause, until } from '../harness/until.js';
-import { violation } from '../harness/violation.js';
-import { buildShim, FaultyDisk, whyNoShim } from './faulty-disk.js';
+import { SeqClient } from '../../src/client/client.ts';
+import { handOffActive, type Trigger } from '../harness/cluster/active-handoff.ts';
+import { type Place, TestCluster } from '../harness/cluster/cluster.ts';
+import { DEFAULT_SECTIONS, liveStop } from '../harness/cluster/planned-stop.ts';
+import { makeScratch } from '../harness/scratch.ts';
+import { skip } from '../harness/skip.ts';
+import { scaled } from '../harness/slowdown.ts';
+import { pause, until } from '../harness/until.ts';
+import { violation } from '../harness/violation.ts';
+import { buildShim, FaultyDisk, whyNoShim } from './faulty-disk.ts';
 
 /** The limit that GUARANTEES.md states. */
 const RESUME_LIMIT_MS = scaled(20_000, { timerMs: 18_000 });

@@ -1,12 +1,12 @@
 import { expect } from 'chai';
-import { SeqClient } from '../../src/client/client.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { Database, outcomeOf } from '../harness/processes/mark-database.js';
-import type { Sql, SqlPool } from '../harness/processes/sql-pool.js';
-import { type SqlServer, startSqlServer } from '../harness/processes/sql-server.js';
-import { skip } from '../harness/skip.js';
-import { until } from '../harness/until.js';
-import { openFeed, read, send } from './mark/table-feed.js';
+import { SeqClient } from '../../src/client/client.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { Database, outcomeOf } from '../harness/processes/mark-database.ts';
+import type { Sql, SqlPool } from '../harness/processes/sql-pool.ts';
+import { type SqlServer, startSqlServer } from '../harness/processes/sql-server.ts';
+import { skip } from '../harness/skip.ts';
+import { until } from '../harness/until.ts';
+import { openFeed, read, send } from './mark/table-feed.ts';
 import {
   COUNTERS_TABLE,
   MESSAGES_TABLE,
@@ -15,7 +15,7 @@ import {
   rowWithCommit,
   type SqlDesign,
   transactionIds,
-} from './readers/sql-designs.js';
+} from './readers/sql-designs.ts';
 
 const LIMIT = 100;
 const CURSOR_LIMIT_MS = 10_000;

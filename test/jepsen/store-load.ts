@@ -1,10 +1,10 @@
-import { systemClock } from '../../src/base/clock.js';
-import { SeqError } from '../../src/base/errors.js';
-import { systemRandom } from '../../src/base/random.js';
-import type { AllocId, Epoch, Incarnation, SectionId, Seq } from '../../src/model/ids.js';
-import { type Caller, StoreClient } from '../../src/store/client/client.js';
-import { SeededRandom } from '../harness/seeded-random.js';
-import { pause, until } from '../harness/until.js';
+import { systemClock } from '../../src/base/clock.ts';
+import { SeqError } from '../../src/base/errors.ts';
+import { systemRandom } from '../../src/base/random.ts';
+import type { AllocId, Epoch, Incarnation, SectionId, Seq } from '../../src/model/ids.ts';
+import { type Caller, StoreClient } from '../../src/store/client/client.ts';
+import { SeededRandom } from '../harness/seeded-random.ts';
+import { pause, until } from '../harness/until.ts';
 
 const CALL_TIMEOUT_MS = 10_000;
 const ASSIGNED_LIMIT_MS = 30_000;

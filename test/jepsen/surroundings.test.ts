@@ -4,16 +4,16 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { connect } from 'node:tls';
 import { expect } from 'chai';
-import { runProgram } from '../harness/cluster/cluster.js';
-import { PROGRAM } from '../harness/cluster/node-process.js';
-import { freeServePort, SERVE_OFFSETS, ServedNode, type ServedOptions } from '../harness/cluster/served-node.js';
-import { ca, leaf, today, yesterday } from '../harness/fixtures/certificates.js';
-import { RespClient } from '../harness/interfaces/resp.js';
-import { findProgram } from '../harness/processes/find-program.js';
-import { type Env, run } from '../harness/processes/run.js';
-import { skip } from '../harness/skip.js';
-import { eventually, untilTrue } from '../harness/until.js';
-import { buildShim, whyNoShim } from './faulty-disk.js';
+import { runProgram } from '../harness/cluster/cluster.ts';
+import { PROGRAM } from '../harness/cluster/node-process.ts';
+import { freeServePort, SERVE_OFFSETS, ServedNode, type ServedOptions } from '../harness/cluster/served-node.ts';
+import { ca, leaf, today, yesterday } from '../harness/fixtures/certificates.ts';
+import { RespClient } from '../harness/interfaces/resp.ts';
+import { findProgram } from '../harness/processes/find-program.ts';
+import { type Env, run } from '../harness/processes/run.ts';
+import { skip } from '../harness/skip.ts';
+import { eventually, untilTrue } from '../harness/until.ts';
+import { buildShim, whyNoShim } from './faulty-disk.ts';
 
 const { store, redis, admin, http } = SERVE_OFFSETS;
 

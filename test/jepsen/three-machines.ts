@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import { Network } from '../harness/network/network.js';
-import { skip } from '../harness/skip.js';
-import { eventually, until } from '../harness/until.js';
-import { violation } from '../harness/violation.js';
-import { Machines } from './machines.js';
+import { Network } from '../harness/network/network.ts';
+import { skip } from '../harness/skip.ts';
+import { eventually, until } from '../harness/until.ts';
+import { violation } from '../harness/violation.ts';
+import { Machines } from './machines.ts';
 
 export const THREE = [1, 2, 3];
 

@@ -2,8 +2,8 @@
 // SIGHUP, it rereads its certificate files and reconnects. Arguments: FOLDER ENDPOINTS.
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { SeqClient } from '../../src/client/client.js';
-import { pause } from '../harness/until.js';
+import { SeqClient } from '../../src/client/client.ts';
+import { pause } from '../harness/until.ts';
 
 const [folder = '', endpoints = ''] = process.argv.slice(2);
 const read = (name: string): string => readFileSync(join(folder, name), 'utf8');

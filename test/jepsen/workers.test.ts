@@ -1,15 +1,15 @@
 import { readFileSync } from 'node:fs';
 import { expect } from 'chai';
-import { STOP_LIMIT_MS, stopLimitsOf } from '../../src/daemon/stop-limits.js';
-import { checkHistory } from '../../src/verify/check-history.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { History } from '../harness/history/history.js';
-import { pause, until } from '../harness/until.js';
-import { CallLoad, CONTENDED } from '../harness/load/call-load.js';
-import { isAlive } from '../harness/processes/is-alive.js';
-import { scaled } from '../harness/slowdown.js';
-import { markViolations } from '../harness/violation.js';
-import { DEFAULT_LEASE_TERMS } from '../../src/model/lease.js';
+import { STOP_LIMIT_MS, stopLimitsOf } from '../../src/daemon/stop-limits.ts';
+import { checkHistory } from '../../src/verify/check-history.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { History } from '../harness/history/history.ts';
+import { pause, until } from '../harness/until.ts';
+import { CallLoad, CONTENDED } from '../harness/load/call-load.ts';
+import { isAlive } from '../harness/processes/is-alive.ts';
+import { scaled } from '../harness/slowdown.ts';
+import { markViolations } from '../harness/violation.ts';
+import { DEFAULT_LEASE_TERMS } from '../../src/model/lease.ts';
 
 const SECTIONS = 12;
 const UIDS_PER_SECTION = 100;

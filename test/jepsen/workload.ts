@@ -1,4 +1,4 @@
-import type { Fault } from '../../src/verify/history.js';
+import type { Fault } from '../../src/verify/history.ts';
 
 /** The calls of a live run, and the checks of their history. */
 export interface Workload {

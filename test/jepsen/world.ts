@@ -1,12 +1,12 @@
 import { existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { messageOf } from '../../src/base/errors.js';
-import type { SeededRandom } from '../harness/seeded-random.js';
-import { type ClusterOptions, TestCluster } from '../harness/cluster/cluster.js';
-import { buildShim, FaultyDisk } from './faulty-disk.js';
-import { LoopbackWires, NamespaceWires, type Wires } from '../harness/network/wires.js';
-import { pause, until } from '../harness/until.js';
+import { messageOf } from '../../src/base/errors.ts';
+import type { SeededRandom } from '../harness/seeded-random.ts';
+import { type ClusterOptions, TestCluster } from '../harness/cluster/cluster.ts';
+import { buildShim, FaultyDisk } from './faulty-disk.ts';
+import { LoopbackWires, NamespaceWires, type Wires } from '../harness/network/wires.ts';
+import { pause, until } from '../harness/until.ts';
 
 /** The lease is shorter than the default, so that it expires quickly. The other timings keep their relation to it. */
 export const LEASE_MS = 2_000;

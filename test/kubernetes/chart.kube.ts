@@ -1,11 +1,11 @@
 import { expect } from 'chai';
-import { RELOAD_EVERY_MS } from '../../src/daemon/tls-files.js';
-import { pause, until } from '../harness/until.js';
-import { violation } from '../harness/violation.js';
-import type { Cluster } from './cluster/cluster.js';
-import { NODES } from './cluster/kubelet.js';
-import { ZONE_LABEL } from './cluster/volumes.js';
-import { procedureOf, SEQCTL_FUNCTION, stepsOf } from './manual.js';
+import { RELOAD_EVERY_MS } from '../../src/daemon/tls-files.ts';
+import { pause, until } from '../harness/until.ts';
+import { violation } from '../harness/violation.ts';
+import type { Cluster } from './cluster/cluster.ts';
+import { NODES } from './cluster/kubelet.ts';
+import { ZONE_LABEL } from './cluster/volumes.ts';
+import { procedureOf, SEQCTL_FUNCTION, stepsOf } from './manual.ts';
 import {
   applicationTls,
   type Caller,
@@ -20,8 +20,8 @@ import {
   undisturbed,
   untilReady,
   WAIT_LIMIT_MS,
-} from './operator.js';
-import { PREVIOUS_RELEASE } from '../harness/releases/released.js';
+} from './operator.ts';
+import { PREVIOUS_RELEASE } from '../harness/releases/released.ts';
 
 const STORES_FIRST = ['store', 'store', 'store', 'alloc', 'alloc', 'alloc'];
 const BALANCER_ADDRESS = '10.20.0.1';

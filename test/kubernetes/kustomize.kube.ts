@@ -2,11 +2,11 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { parse, stringify } from 'yaml';
-import { PREVIOUS_RELEASE } from '../harness/releases/released.js';
-import { pause, until } from '../harness/until.js';
-import type { Cluster } from './cluster/cluster.js';
-import { NODES } from './cluster/kubelet.js';
-import { procedureOf } from './manual.js';
+import { PREVIOUS_RELEASE } from '../harness/releases/released.ts';
+import { pause, until } from '../harness/until.ts';
+import type { Cluster } from './cluster/cluster.ts';
+import { NODES } from './cluster/kubelet.ts';
+import { procedureOf } from './manual.ts';
 import {
   type Caller,
   CASE_LIMIT_MS,
@@ -17,7 +17,7 @@ import {
   undisturbed,
   untilReady,
   WAIT_LIMIT_MS,
-} from './operator.js';
+} from './operator.ts';
 
 const CALLER: Caller = { pod: 'inside', endpoints: ['seqsvr.seqsvr:7091'] };
 const SEQCTL = 'kubectl exec deployment/seqctl -- seqctl';

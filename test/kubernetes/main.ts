@@ -3,16 +3,16 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { messageOf } from '../../src/base/errors.js';
-import { passedCasesOf } from '../harness/passed-cases.js';
-import { PREVIOUS_RELEASE, releasedProgram, sourceOf } from '../harness/releases/released.js';
-import { hasTool } from '../harness/processes/tools.js';
-import { projectRoot } from '../harness/project-root.js';
-import { parseShard } from '../harness/shard.js';
-import { exitCodeOf } from './cluster/container.js';
-import { LOGS_VARIABLE, SHARD_VARIABLE, SHORT_VARIABLE } from './settings.js';
+import { messageOf } from '../../src/base/errors.ts';
+import { passedCasesOf } from '../harness/passed-cases.ts';
+import { PREVIOUS_RELEASE, releasedProgram, sourceOf } from '../harness/releases/released.ts';
+import { hasTool } from '../harness/processes/tools.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { parseShard } from '../harness/shard.ts';
+import { exitCodeOf } from './cluster/container.ts';
+import { LOGS_VARIABLE, SHARD_VARIABLE, SHORT_VARIABLE } from './settings.ts';
 // The suite's namespace has no loopback address at first, so it takes the measurement from here.
-import '../harness/slowdown.js';
+import '../harness/slowdown.ts';
 
 const USAGE = `npm run test:kubernetes -- [--only TEXT | --short] [--shard K/N] [--progress FILE] [--keep-logs]
 

@@ -1,5 +1,5 @@
-import { parseShard } from '../harness/shard.js';
-import { SHARD_VARIABLE } from './settings.js';
+import { parseShard } from '../harness/shard.ts';
+import { SHARD_VARIABLE } from './settings.ts';
 
 /** Removes the cases of other shards before the first one runs. Mocha loads this file with `--require`. */
 export const mochaHooks = {

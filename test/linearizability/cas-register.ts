@@ -1,4 +1,4 @@
-import type { Model } from '../harness/history/model.js';
+import type { Model } from '../harness/history/model.ts';
 
 export type RegisterInput =
   | { readonly type: 'read' }

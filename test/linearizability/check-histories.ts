@@ -1,13 +1,13 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
-import { messageOf } from '../../src/base/errors.js';
-import { casRegister } from './cas-register.js';
-import { parseEtcdLog } from './etcd-log.js';
-import { keyValue } from './key-value.js';
-import { parseKeyValueLog } from './key-value-log.js';
-import { type WholeVerdict, searchEach } from './partition.js';
-import { DEFAULT_LIMITS, type Limits } from '../harness/history/search.js';
+import { messageOf } from '../../src/base/errors.ts';
+import { casRegister } from './cas-register.ts';
+import { parseEtcdLog } from './etcd-log.ts';
+import { keyValue } from './key-value.ts';
+import { parseKeyValueLog } from './key-value-log.ts';
+import { type WholeVerdict, searchEach } from './partition.ts';
+import { DEFAULT_LIMITS, type Limits } from '../harness/history/search.ts';
 
 const LIST = 'expected.tsv';
 const PORCUPINE_TESTS = 'porcupine_test.go';

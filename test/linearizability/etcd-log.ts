@@ -1,6 +1,6 @@
-import type { RegisterInput, RegisterOutput } from './cas-register.js';
-import type { Call } from '../harness/history/model.js';
-import { LineRecorder, RecordError } from './recorded-lines.js';
+import type { RegisterInput, RegisterOutput } from './cas-register.ts';
+import type { Call } from '../harness/history/model.ts';
+import { LineRecorder, RecordError } from './recorded-lines.ts';
 
 /**
  * `INFO jepsen.util - PROCESS :TYPE :CALL ARGUMENT`, with tabs or spaces between. What is of no process (a nemesis,

@@ -1,6 +1,6 @@
-import type { KeyValueInput } from './key-value.js';
-import type { Call } from '../harness/history/model.js';
-import { LineRecorder, RecordError } from './recorded-lines.js';
+import type { KeyValueInput } from './key-value.ts';
+import type { Call } from '../harness/history/model.ts';
+import { LineRecorder, RecordError } from './recorded-lines.ts';
 
 const TEXT = String.raw`"((?:[^"\\]|\\.)*)"`;
 const EVENT = new RegExp(

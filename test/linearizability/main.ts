@@ -1,6 +1,6 @@
 import { resolve } from 'node:path';
-import { checkHistories } from './check-histories.js';
-import { sequenceFigures } from './sequence-figures.js';
+import { checkHistories } from './check-histories.ts';
+import { sequenceFigures } from './sequence-figures.ts';
 
 const USAGE = `usage: npm run check-histories -- DIR            every history that DIR/expected.tsv names: file, \
 model, ok or illegal

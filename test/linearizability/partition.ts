@@ -1,5 +1,5 @@
-import type { Call, Model, State } from '../harness/history/model.js';
-import { DEFAULT_LIMITS, type Limits, search, type Verdict } from '../harness/history/search.js';
+import type { Call, Model, State } from '../harness/history/model.ts';
+import { DEFAULT_LIMITS, type Limits, search, type Verdict } from '../harness/history/search.ts';
 
 /**
  * The verdict of a whole history, and the part that gave it: the first illegal one, else the first that ran out of its

@@ -1,4 +1,4 @@
-import type { Call } from '../harness/history/model.js';
+import type { Call } from '../harness/history/model.ts';
 
 /** A line that says what nobody can understand: never passed over. */
 export class RecordError extends Error {

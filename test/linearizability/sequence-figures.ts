@@ -1,7 +1,7 @@
 import { performance } from 'node:perf_hooks';
-import { checkHistory } from '../../src/verify/check-history.js';
-import type { RecordedOperation } from '../../src/verify/history.js';
-import { SeededRandom } from '../harness/seeded-random.js';
+import { checkHistory } from '../../src/verify/check-history.ts';
+import type { RecordedOperation } from '../../src/verify/history.ts';
+import { SeededRandom } from '../harness/seeded-random.ts';
 
 const UIDS = 100;
 const CLIENTS = 20;

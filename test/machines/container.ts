@@ -1,9 +1,9 @@
 import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
-import { projectRoot } from '../harness/project-root.js';
-import { DEBIAN_ROOT } from './debian-root.js';
-import { COMMAND_OPTIONS, Guest } from './guest.js';
-import type { Site } from './site.js';
+import { projectRoot } from '../harness/project-root.ts';
+import { DEBIAN_ROOT } from './debian-root.ts';
+import { COMMAND_OPTIONS, Guest } from './guest.ts';
+import type { Site } from './site.ts';
 
 /** The settings of a built image, under Docker's names, and the directory with its files. */
 export interface Image {

@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import { until } from '../harness/until.js';
-import { violation } from '../harness/violation.js';
-import { RELEASE } from './manual.js';
-import { machine, site, useSite } from './operator.js';
-import { UNTIL_LIMIT_MS } from './site.js';
+import { until } from '../harness/until.ts';
+import { violation } from '../harness/violation.ts';
+import { RELEASE } from './manual.ts';
+import { machine, site, useSite } from './operator.ts';
+import { UNTIL_LIMIT_MS } from './site.ts';
 
 describe('a crash under the systemd units', function () {
   useSite(this, 1);

@@ -3,9 +3,9 @@ import { createHash } from 'node:crypto';
 import { mkdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Context } from 'mocha';
-import { need } from '../harness/processes/tools.js';
-import { projectRoot } from '../harness/project-root.js';
-import { skip } from '../harness/skip.js';
+import { need } from '../harness/processes/tools.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { skip } from '../harness/skip.ts';
 
 /** All clones share it. It is outside the project because a root has devices and absolute links. */
 const CACHE = '/var/cache/seqsvr-tests';

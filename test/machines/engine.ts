@@ -1,9 +1,9 @@
 import { type ChildProcessWithoutNullStreams, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { join } from 'node:path';
-import { SH } from '../../src/cli/print/shell.js';
-import { until } from '../harness/until.js';
-import { makeOnce } from './debian-root.js';
+import { SH } from '../../src/cli/print/shell.ts';
+import { until } from '../harness/until.ts';
+import { makeOnce } from './debian-root.ts';
 
 export const STEP_LIMIT_MS = 900_000;
 const EXIT_LINE = /\[exit (\d+)\]\n$/;

@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import { eventually } from '../harness/until.js';
-import { violation } from '../harness/violation.js';
-import type { Machine } from './machine.js';
-import { commandsOf, RELEASE } from './manual.js';
-import { addDisk, machine, site, useSite } from './operator.js';
+import { eventually } from '../harness/until.ts';
+import { violation } from '../harness/violation.ts';
+import type { Machine } from './machine.ts';
+import { commandsOf, RELEASE } from './manual.ts';
+import { addDisk, machine, site, useSite } from './operator.ts';
 
 const SETUP = commandsOf('Create a fleet');
 

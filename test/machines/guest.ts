@@ -2,7 +2,7 @@ import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { projectRoot } from '../harness/project-root.js';
+import { projectRoot } from '../harness/project-root.ts';
 
 /** Mocha cannot interrupt a synchronous command, so each has a limit of its own. */
 export const COMMAND_OPTIONS = { encoding: 'utf8', stdio: 'pipe', timeout: 360_000 } as const;

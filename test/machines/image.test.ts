@@ -1,17 +1,17 @@
 import { readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { expectSeq } from '../harness/expect-seq.js';
-import { readComposeFile } from '../harness/interfaces/compose-file.js';
-import { need } from '../harness/processes/tools.js';
-import { projectRoot } from '../harness/project-root.js';
-import { scaled } from '../harness/slowdown.js';
-import { eventually, until } from '../harness/until.js';
-import { violation } from '../harness/violation.js';
-import { buildImage, Container, type ContainerOptions, type Image } from './container.js';
-import { needDebianRoot } from './debian-root.js';
-import { ONE_NODE, scriptsOf, VERSION } from './manual.js';
-import { Site, UNTIL_LIMIT_MS } from './site.js';
+import { expectSeq } from '../harness/expect-seq.ts';
+import { readComposeFile } from '../harness/interfaces/compose-file.ts';
+import { need } from '../harness/processes/tools.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { scaled } from '../harness/slowdown.ts';
+import { eventually, until } from '../harness/until.ts';
+import { violation } from '../harness/violation.ts';
+import { buildImage, Container, type ContainerOptions, type Image } from './container.ts';
+import { needDebianRoot } from './debian-root.ts';
+import { ONE_NODE, scriptsOf, VERSION } from './manual.ts';
+import { Site, UNTIL_LIMIT_MS } from './site.ts';
 
 const DATA = '/var/lib/seqsvr';
 /** Below the 33 s for which a node with a new address may wait for DNS caches. */

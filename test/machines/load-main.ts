@@ -3,8 +3,8 @@
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { SeqClient } from '../../src/client/client.js';
-import { application, FollowLoad, type LoadReport } from '../harness/load/follow-load.js';
+import { SeqClient } from '../../src/client/client.ts';
+import { application, FollowLoad, type LoadReport } from '../harness/load/follow-load.ts';
 
 /** `first` and `last` are numbers of the same counters from before and after the load, which link one to the next. */
 export type SiteReport = LoadReport & Readonly<Record<'first' | 'last', readonly number[]>>;

@@ -1,4 +1,4 @@
-import { Guest } from './guest.js';
+import { Guest } from './guest.ts';
 
 /** A Debian machine that boot.sh runs under systemd-nspawn. */
 export class Machine extends Guest {

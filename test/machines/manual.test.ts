@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { commandsOf } from './manual.js';
+import { commandsOf } from './manual.ts';
 
 const COMMANDS_MAX = 15;
 

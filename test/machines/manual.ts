@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { blocksOf } from '../harness/blocks.js';
-import { projectRoot } from '../harness/project-root.js';
+import { blocksOf } from '../harness/blocks.ts';
+import { projectRoot } from '../harness/project-root.ts';
 
 const FOLDER = 'docs/operations';
 /** A heading means its first occurrence in these pages. */

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { expectSeq } from '../harness/expect-seq.js';
-import { eventually } from '../harness/until.js';
-import { commandsOf, ONE_NODE, quotedCommandsOf, RELEASE, scriptOf } from './manual.js';
+import { expectSeq } from '../harness/expect-seq.ts';
+import { eventually } from '../harness/until.ts';
+import { commandsOf, ONE_NODE, quotedCommandsOf, RELEASE, scriptOf } from './manual.ts';
 import {
   addDisk,
   confirmingRestore,
@@ -17,7 +17,7 @@ import {
   throughCrash,
   undisturbed,
   useSite,
-} from './operator.js';
+} from './operator.ts';
 
 const [ADD, REPLACE, GROW] = ['Add a machine', 'Replace a machine', 'Grow one node to three'];
 

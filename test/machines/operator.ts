@@ -3,16 +3,16 @@ import { execFileSync, spawn } from 'node:child_process';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { expect } from 'chai';
-import { assertUndisturbed, showReport } from '../harness/load/follow-load.js';
-import { projectRoot } from '../harness/project-root.js';
-import { eventually } from '../harness/until.js';
-import { violation } from '../harness/violation.js';
-import { needDebianRoot } from './debian-root.js';
-import { COMMAND_OPTIONS } from './guest.js';
-import type { SiteReport } from './load-main.js';
-import type { Machine } from './machine.js';
-import { RELEASE } from './manual.js';
-import { Site, UNTIL_LIMIT_MS } from './site.js';
+import { assertUndisturbed, showReport } from '../harness/load/follow-load.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { eventually } from '../harness/until.ts';
+import { violation } from '../harness/violation.ts';
+import { needDebianRoot } from './debian-root.ts';
+import { COMMAND_OPTIONS } from './guest.ts';
+import type { SiteReport } from './load-main.ts';
+import type { Machine } from './machine.ts';
+import { RELEASE } from './manual.ts';
+import { Site, UNTIL_LIMIT_MS } from './site.ts';
 
 /** A busy machine may delay a reader for seconds. A reader that stalls waits for the write timeout, which is longer. */
 const LIMITS = { readerDelayMaxMs: 10_000 };

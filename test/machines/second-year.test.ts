@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { eventually } from '../harness/until.js';
-import { commandsOf, RELEASE, scriptOf } from './manual.js';
+import { eventually } from '../harness/until.ts';
+import { commandsOf, RELEASE, scriptOf } from './manual.ts';
 import {
   confirmingRestore,
   expectBackup,
@@ -11,7 +11,7 @@ import {
   site,
   undisturbed,
   useSite,
-} from './operator.js';
+} from './operator.ts';
 
 const REPLACEMENTS = [4, 5, 6];
 const FIRST_MACHINES = /(?:store|alloc)-[123]\b|10\.0\.0\.[123]\b/;

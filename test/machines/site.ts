@@ -3,10 +3,10 @@ import { once } from 'node:events';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
-import { eventually } from '../harness/until.js';
-import { DEBIAN_ROOT } from './debian-root.js';
-import { COMMAND_OPTIONS } from './guest.js';
-import { Machine } from './machine.js';
+import { eventually } from '../harness/until.ts';
+import { DEBIAN_ROOT } from './debian-root.ts';
+import { COMMAND_OPTIONS } from './guest.ts';
+import { Machine } from './machine.ts';
 
 export const UNTIL_LIMIT_MS = 60_000;
 

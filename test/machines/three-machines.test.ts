@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { expectSeq } from '../harness/expect-seq.js';
-import { eventually } from '../harness/until.js';
-import { commandsOf, quotedCommandsOf, scriptOf, scriptsOf } from './manual.js';
+import { expectSeq } from '../harness/expect-seq.ts';
+import { eventually } from '../harness/until.ts';
+import { commandsOf, quotedCommandsOf, scriptOf, scriptsOf } from './manual.ts';
 import {
   addDisk,
   confirmingRestore,
@@ -17,7 +17,7 @@ import {
   throughCrash,
   undisturbed,
   useSite,
-} from './operator.js';
+} from './operator.ts';
 
 const REPLACE = 'Replace a machine';
 

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { parseArgs } from './args.js';
-import { SMALL } from './bounds.js';
+import { parseArgs } from './args.ts';
+import { SMALL } from './bounds.ts';
 
 describe('npm run model', () => {
   it('selects every scope and every mutant by default', () => {

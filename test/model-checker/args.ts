@@ -1,5 +1,5 @@
-import { type Bounds, SCOPES, SMALL, WHOLE } from './bounds.js';
-import { isMutant, type Mutant, MUTANTS } from './mutants.js';
+import { type Bounds, SCOPES, SMALL, WHOLE } from './bounds.ts';
+import { isMutant, type Mutant, MUTANTS } from './mutants.ts';
 
 export interface Wanted {
   /** The scopes to explore, each with its name. If the list is empty, only mutants are explored. */

@@ -1,4 +1,4 @@
-import { type LeaseTerms, waitMsOf } from '../../src/model/lease.js';
+import { type LeaseTerms, waitMsOf } from '../../src/model/lease.ts';
 
 /**
  * The limits of one exploration. Each count is an upper bound, and every order of events within the bounds is explored.

@@ -1,9 +1,9 @@
-import { Memo } from './interner.js';
-import { State } from './layout.js';
-import { moveCall } from './section-steps.js';
-import type { HandoffValue, WindowValue } from './store-values.js';
-import { tidy } from './tidy.js';
-import type { World } from './world.js';
+import { Memo } from './interner.ts';
+import { State } from './layout.ts';
+import { moveCall } from './section-steps.ts';
+import type { HandoffValue, WindowValue } from './store-values.ts';
+import { tidy } from './tidy.ts';
+import type { World } from './world.ts';
 
 /**
  * A permutation of AllocSvrs and sections. Each function maps an old index to the new one, or to itself if unchanged.

@@ -1,21 +1,21 @@
-import { type CounterPages, SectionCounters } from '../../src/alloc/counters/counters.js';
-import { HASH_BYTES, KEY_PAGES } from '../../src/alloc/counters/page.js';
-import { LONG_AGO, Timeline } from '../../src/alloc/readers/timeline.js';
-import { InvariantError } from '../../src/base/assert.js';
-import { ceilingOf, CEILINGS_LEVEL, type OwnCeiling } from '../../src/model/ceilings.js';
-import { type Seq, type Slot, toEpoch, toSectionId } from '../../src/model/ids.js';
-import { DEFAULT_LEASE_TERMS } from '../../src/model/lease.js';
-import type { WindowRange } from '../../src/model/window.js';
-import { windowFromWire } from '../../src/rpc/codec/model.js';
-import { assignmentOf } from '../../src/store/api/store-service.js';
-import { recoverState } from '../../src/store/snapshot/restart-state.js';
-import type { Command } from '../../src/store/state/command.js';
-import { UNTOUCHED } from '../../src/store/state/section-table.js';
-import { apply } from '../../src/store/state/state-machine.js';
-import { type Section, StoreState } from '../../src/store/state/state.js';
-import { encodedPage } from '../harness/encoded-page.js';
-import { callerOf } from './store-values.js';
-import { Violation } from './world.js';
+import { type CounterPages, SectionCounters } from '../../src/alloc/counters/counters.ts';
+import { HASH_BYTES, KEY_PAGES } from '../../src/alloc/counters/page.ts';
+import { LONG_AGO, Timeline } from '../../src/alloc/readers/timeline.ts';
+import { InvariantError } from '../../src/base/assert.ts';
+import { ceilingOf, CEILINGS_LEVEL, type OwnCeiling } from '../../src/model/ceilings.ts';
+import { type Seq, type Slot, toEpoch, toSectionId } from '../../src/model/ids.ts';
+import { DEFAULT_LEASE_TERMS } from '../../src/model/lease.ts';
+import type { WindowRange } from '../../src/model/window.ts';
+import { windowFromWire } from '../../src/rpc/codec/model.ts';
+import { assignmentOf } from '../../src/store/api/store-service.ts';
+import { recoverState } from '../../src/store/snapshot/restart-state.ts';
+import type { Command } from '../../src/store/state/command.ts';
+import { UNTOUCHED } from '../../src/store/state/section-table.ts';
+import { apply } from '../../src/store/state/state-machine.ts';
+import { type Section, StoreState } from '../../src/store/state/state.ts';
+import { encodedPage } from '../harness/encoded-page.ts';
+import { callerOf } from './store-values.ts';
+import { Violation } from './world.ts';
 
 export interface CeilingBounds {
   /** The slots in use. The section has room for one own ceiling fewer, so that folds occur. */

@@ -1,5 +1,5 @@
-import type { State } from './layout.js';
-import { Violation, type World } from './world.js';
+import type { State } from './layout.ts';
+import { Violation, type World } from './world.ts';
 
 /**
  * Throws a Violation if the state breaks an invariant. Invariants 0 (numbers are unique) and 1 (numbers increase) are

@@ -1,14 +1,14 @@
-import { InvariantError } from '../../src/base/assert.js';
-import type { Bounds } from './bounds.js';
-import { Canonical } from './canonical.js';
-import { checkState, checkStep } from './checks.js';
-import { State } from './layout.js';
-import type { Mutant } from './mutants.js';
-import { getsWell } from './recovery.js';
-import { stepsFrom } from './steps.js';
-import { tidy } from './tidy.js';
-import { Visited } from './visited.js';
-import { type Emit, Violation, World } from './world.js';
+import { InvariantError } from '../../src/base/assert.ts';
+import type { Bounds } from './bounds.ts';
+import { Canonical } from './canonical.ts';
+import { checkState, checkStep } from './checks.ts';
+import { State } from './layout.ts';
+import type { Mutant } from './mutants.ts';
+import { getsWell } from './recovery.ts';
+import { stepsFrom } from './steps.ts';
+import { tidy } from './tidy.ts';
+import { Visited } from './visited.ts';
+import { type Emit, Violation, World } from './world.ts';
 
 export interface Exploration {
   readonly stateCount: number;

@@ -1,4 +1,4 @@
-import type { Bounds } from './bounds.js';
+import type { Bounds } from './bounds.ts';
 
 /** The lifecycle states of a run (one incarnation of an AllocSvr). */
 export const ABSENT = 0;

@@ -1,10 +1,10 @@
-import { toSectionId } from '../../src/model/ids.js';
-import type { Command } from '../../src/store/state/command.js';
-import { ABSENT, ALIVE, CONFIRMED, DEAD, type State } from './layout.js';
-import { answer, isUnready } from './renewal-steps.js';
-import { basedOn, callerOf, NOBODY } from './store-values.js';
-import { dropRenewal } from './time-steps.js';
-import type { DecisionValue, Emit, World } from './world.js';
+import { toSectionId } from '../../src/model/ids.ts';
+import type { Command } from '../../src/store/state/command.ts';
+import { ABSENT, ALIVE, CONFIRMED, DEAD, type State } from './layout.ts';
+import { answer, isUnready } from './renewal-steps.ts';
+import { basedOn, callerOf, NOBODY } from './store-values.ts';
+import { dropRenewal } from './time-steps.ts';
+import type { DecisionValue, Emit, World } from './world.ts';
 
 export const NEW_LEADER = 'another StoreSvr leads';
 const MOTIVE = { reason: '', atMs: 0 };

@@ -1,10 +1,10 @@
-import { violation as mark } from '../harness/violation.js';
-import { printFinding } from '../harness/counts.js';
-import { parseArgs, USAGE } from './args.js';
-import { type Bounds, SMALL } from './bounds.js';
-import { CEILING_MUTANTS, CEILING_SCOPES, ceilingBoundsOf, type CeilingMutant, exploreCeilings } from './ceilings.js';
-import { type Exploration, explore } from './explore.js';
-import { boundsOf, type Mutant, MUTANTS, withoutOf } from './mutants.js';
+import { violation as mark } from '../harness/violation.ts';
+import { printFinding } from '../harness/counts.ts';
+import { parseArgs, USAGE } from './args.ts';
+import { type Bounds, SMALL } from './bounds.ts';
+import { CEILING_MUTANTS, CEILING_SCOPES, ceilingBoundsOf, type CeilingMutant, exploreCeilings } from './ceilings.ts';
+import { type Exploration, explore } from './explore.ts';
+import { boundsOf, type Mutant, MUTANTS, withoutOf } from './mutants.ts';
 
 /** The interval between progress lines while a scope is explored, in ms of CPU time. */
 const TELL_EVERY_MS = 30_000;

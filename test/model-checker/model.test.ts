@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import { violation } from '../harness/violation.js';
-import { type Bounds, leaseTermsOf, SMALL, waitTicksOf } from './bounds.js';
-import { CEILING_MUTANTS, ceilingBoundsOf, type CeilingMutant, exploreCeilings } from './ceilings.js';
-import { explore } from './explore.js';
-import { boundsOf, MUTANTS, withoutOf } from './mutants.js';
+import { violation } from '../harness/violation.ts';
+import { type Bounds, leaseTermsOf, SMALL, waitTicksOf } from './bounds.ts';
+import { CEILING_MUTANTS, ceilingBoundsOf, type CeilingMutant, exploreCeilings } from './ceilings.ts';
+import { explore } from './explore.ts';
+import { boundsOf, MUTANTS, withoutOf } from './mutants.ts';
 
 /** These scopes are small enough for every test run. `npm run model` explores the large ones. */
 const SCOPES: Readonly<Record<string, Partial<Bounds>>> = {

@@ -1,4 +1,4 @@
-import { type Bounds, SMALL } from './bounds.js';
+import { type Bounds, SMALL } from './bounds.ts';
 
 interface Removed {
   /** Describes how the protocol behaves without the rule. */

@@ -1,9 +1,9 @@
-import { TICK_MS } from './bounds.js';
-import { ANSWERED, NO_RENEWAL, type State } from './layout.js';
-import { NEW_LEADER } from './leader-steps.js';
-import { stepsFrom } from './steps.js';
-import { tidy } from './tidy.js';
-import type { World } from './world.js';
+import { TICK_MS } from './bounds.ts';
+import { ANSWERED, NO_RENEWAL, type State } from './layout.ts';
+import { NEW_LEADER } from './leader-steps.ts';
+import { stepsFrom } from './steps.ts';
+import { tidy } from './tidy.ts';
+import type { World } from './world.ts';
 
 /** The search declares a state unrecoverable after it has seen this many states. */
 const STATES_MAX = 2_000;

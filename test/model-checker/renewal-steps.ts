@@ -1,7 +1,7 @@
-import { TICK_MS } from './bounds.js';
-import { ANSWERED, CONFIRMED, SENT, type State } from './layout.js';
-import { dropRenewal } from './time-steps.js';
-import type { Emit, World } from './world.js';
+import { TICK_MS } from './bounds.ts';
+import { ANSWERED, CONFIRMED, SENT, type State } from './layout.ts';
+import { dropRenewal } from './time-steps.ts';
+import type { Emit, World } from './world.ts';
 
 /**
  * Emits the steps of one run's renewals. A renewal is sent, confirmed by a quorum, answered and received. At each stage

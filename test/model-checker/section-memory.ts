@@ -1,15 +1,15 @@
-import type { CounterPages } from '../../src/alloc/counters/counters.js';
-import { OwnedSections } from '../../src/alloc/counters/owned-sections.js';
-import { hashPage, slotCountOf } from '../../src/alloc/counters/page.js';
-import { SectionAllocator } from '../../src/alloc/counters/section-allocator.js';
-import type { Clock } from '../../src/base/clock.js';
-import { type Slot, toEpoch, toSectionId, toSeq } from '../../src/model/ids.js';
-import type { WindowRange } from '../../src/model/window.js';
-import { encodedPage } from '../harness/encoded-page.js';
-import type { Bounds } from './bounds.js';
-import { Interner, Memo } from './interner.js';
-import type { Mutant } from './mutants.js';
-import { windowRunOf, type WindowValue } from './store-values.js';
+import type { CounterPages } from '../../src/alloc/counters/counters.ts';
+import { OwnedSections } from '../../src/alloc/counters/owned-sections.ts';
+import { hashPage, slotCountOf } from '../../src/alloc/counters/page.ts';
+import { SectionAllocator } from '../../src/alloc/counters/section-allocator.ts';
+import type { Clock } from '../../src/base/clock.ts';
+import { type Slot, toEpoch, toSectionId, toSeq } from '../../src/model/ids.ts';
+import type { WindowRange } from '../../src/model/window.ts';
+import { encodedPage } from '../harness/encoded-page.ts';
+import type { Bounds } from './bounds.ts';
+import { Interner, Memo } from './interner.ts';
+import type { Mutant } from './mutants.ts';
+import { windowRunOf, type WindowValue } from './store-values.ts';
 
 /** The counters of one section. */
 export interface CountersValue {

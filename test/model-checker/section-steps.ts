@@ -1,8 +1,8 @@
-import { toEpoch, toSectionId, toSeq } from '../../src/model/ids.js';
-import { ALIVE, type State } from './layout.js';
-import { isUnready } from './renewal-steps.js';
-import { callerOf, NOBODY } from './store-values.js';
-import { type Emit, Violation, type World } from './world.js';
+import { toEpoch, toSectionId, toSeq } from '../../src/model/ids.ts';
+import { ALIVE, type State } from './layout.ts';
+import { isUnready } from './renewal-steps.ts';
+import { callerOf, NOBODY } from './store-values.ts';
+import { type Emit, Violation, type World } from './world.ts';
 
 /** Emits the steps that one run takes on its sections: calls, raises, seals, releases and handoffs. */
 export function sectionSteps(world: World, state: State, run: number, emit: Emit): void {

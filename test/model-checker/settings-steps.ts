@@ -1,9 +1,9 @@
-import type { ClusterView } from '../../src/arbiter/cluster-view.js';
-import { LeaseWaitReducer } from '../../src/arbiter/leader-term.js';
-import { leaseTermsOf, TICK_MS } from './bounds.js';
-import type { State } from './layout.js';
-import { isUnready } from './renewal-steps.js';
-import type { Emit, World } from './world.js';
+import type { ClusterView } from '../../src/arbiter/cluster-view.ts';
+import { LeaseWaitReducer } from '../../src/arbiter/leader-term.ts';
+import { leaseTermsOf, TICK_MS } from './bounds.ts';
+import type { State } from './layout.ts';
+import { isUnready } from './renewal-steps.ts';
+import type { Emit, World } from './world.ts';
 
 /**
  * Emits an operator's change of the lease, and the reduction of the committed lease wait that follows once the leader

@@ -1,9 +1,9 @@
-import { type AllocId, type Incarnation, toEpoch } from '../../src/model/ids.js';
-import { waitMsOf } from '../../src/model/lease.js';
-import type { Command } from '../../src/store/state/command.js';
-import type { Alloc, StoreState } from '../../src/store/state/state.js';
-import type { Mutant } from './mutants.js';
-import type { Stores, StoreValue } from './store-values.js';
+import { type AllocId, type Incarnation, toEpoch } from '../../src/model/ids.ts';
+import { waitMsOf } from '../../src/model/lease.ts';
+import type { Command } from '../../src/store/state/command.ts';
+import type { Alloc, StoreState } from '../../src/store/state/state.ts';
+import type { Mutant } from './mutants.ts';
+import type { Stores, StoreValue } from './store-values.ts';
 
 /**
  * Imitates a state machine that lacks a check, by rewriting the checked fields of the command so that the check passes.

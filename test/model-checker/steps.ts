@@ -1,10 +1,10 @@
-import type { State } from './layout.js';
-import { leaderSteps, processSteps } from './leader-steps.js';
-import { renewalSteps } from './renewal-steps.js';
-import { sectionSteps } from './section-steps.js';
-import { settingsSteps } from './settings-steps.js';
-import { timeSteps } from './time-steps.js';
-import type { Emit, World } from './world.js';
+import type { State } from './layout.ts';
+import { leaderSteps, processSteps } from './leader-steps.ts';
+import { renewalSteps } from './renewal-steps.ts';
+import { sectionSteps } from './section-steps.ts';
+import { settingsSteps } from './settings-steps.ts';
+import { timeSteps } from './time-steps.ts';
+import type { Emit, World } from './world.ts';
 
 /**
  * Emits every possible next step. If a step breaks an invariant, throws a Violation or the product's assertion error.

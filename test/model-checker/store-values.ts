@@ -1,17 +1,17 @@
-import { rangeAt } from '../../src/alloc/counters/owned-sections.js';
-import { type AllocId, type Incarnation, NO_SEQ, toEpoch, toSectionId, toSeq } from '../../src/model/ids.js';
-import { type LeaseTerms, waitMsOf } from '../../src/model/lease.js';
-import { DEFAULT_POLICY } from '../../src/model/policy.js';
-import { NO_SETS } from '../../src/model/sets.js';
-import type { Handoff, WindowRange } from '../../src/model/window.js';
-import type { Caller, Command } from '../../src/store/state/command.js';
-import type { ApplyResult } from '../../src/store/state/result.js';
-import { apply } from '../../src/store/state/state-machine.js';
-import { type Alloc, type Section, StoreState } from '../../src/store/state/state.js';
-import { type Bounds, leaseTermsOf } from './bounds.js';
-import { Interner, Memo } from './interner.js';
-import type { Mutant } from './mutants.js';
-import { spoiltCommand, spoiltState } from './spoilt-store.js';
+import { rangeAt } from '../../src/alloc/counters/owned-sections.ts';
+import { type AllocId, type Incarnation, NO_SEQ, toEpoch, toSectionId, toSeq } from '../../src/model/ids.ts';
+import { type LeaseTerms, waitMsOf } from '../../src/model/lease.ts';
+import { DEFAULT_POLICY } from '../../src/model/policy.ts';
+import { NO_SETS } from '../../src/model/sets.ts';
+import type { Handoff, WindowRange } from '../../src/model/window.ts';
+import type { Caller, Command } from '../../src/store/state/command.ts';
+import type { ApplyResult } from '../../src/store/state/result.ts';
+import { apply } from '../../src/store/state/state-machine.ts';
+import { type Alloc, type Section, StoreState } from '../../src/store/state/state.ts';
+import { type Bounds, leaseTermsOf } from './bounds.ts';
+import { Interner, Memo } from './interner.ts';
+import type { Mutant } from './mutants.ts';
+import { spoiltCommand, spoiltState } from './spoilt-store.ts';
 
 /** Runs are numbered in the order in which they start, and AllocSvrs by their names. -1 stands for none. */
 export const NOBODY = -1;

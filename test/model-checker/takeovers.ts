@@ -1,13 +1,13 @@
-import { ArbiterTerm } from '../../src/arbiter/leader-term.js';
-import type { Clock } from '../../src/base/clock.js';
-import { arbiterPortOf } from '../../src/daemon/arbiter.js';
-import type { StoreNode } from '../../src/store/node.js';
-import type { Command } from '../../src/store/state/command.js';
-import { TICK_MS } from './bounds.js';
-import { Memo } from './interner.js';
-import type { Mutant } from './mutants.js';
-import { TAKER, viewOf } from './spoilt-store.js';
-import { incarnationOf, type Stores } from './store-values.js';
+import { ArbiterTerm } from '../../src/arbiter/leader-term.ts';
+import type { Clock } from '../../src/base/clock.ts';
+import { arbiterPortOf } from '../../src/daemon/arbiter.ts';
+import type { StoreNode } from '../../src/store/node.ts';
+import type { Command } from '../../src/store/state/command.ts';
+import { TICK_MS } from './bounds.ts';
+import { Memo } from './interner.ts';
+import type { Mutant } from './mutants.ts';
+import { TAKER, viewOf } from './spoilt-store.ts';
+import { incarnationOf, type Stores } from './store-values.ts';
 
 /** A decision of the arbiter to take sections from runs whose leases have certainly expired. */
 export interface Takeover {

@@ -1,6 +1,6 @@
-import { ANSWERED, type State } from './layout.js';
-import type { Mutant } from './mutants.js';
-import type { World } from './world.js';
+import { ANSWERED, type State } from './layout.ts';
+import type { Mutant } from './mutants.ts';
+import type { World } from './world.ts';
 
 /** These mutants use old counters or numbers that correct code could never use again, so tidy() must keep them. */
 const KEEPERS: ReadonlySet<Mutant | undefined> = new Set<Mutant>([

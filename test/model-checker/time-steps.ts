@@ -1,5 +1,5 @@
-import { ANSWERED, NO_RENEWAL, type State } from './layout.js';
-import type { Emit, World } from './world.js';
+import { ANSWERED, NO_RENEWAL, type State } from './layout.ts';
+import type { Emit, World } from './world.ts';
 
 /** Emits clock ticks. Each clock advances independently, as far as the skew allows. */
 export function timeSteps(world: World, state: State, emit: Emit): void {

@@ -1,12 +1,12 @@
-import { Lease } from '../../src/model/lease.js';
-import type { Command } from '../../src/store/state/command.js';
-import { type Bounds, leaseTermsOf, TICK_MS, waitTicksOf } from './bounds.js';
-import { Interner, Memo } from './interner.js';
-import { ALIVE, ANSWERED, DEAD, Layout, SENT, State } from './layout.js';
-import type { Mutant } from './mutants.js';
-import { Memories } from './section-memory.js';
-import { type Applied, callerOf, Stores, type WindowValue } from './store-values.js';
-import { Takeovers } from './takeovers.js';
+import { Lease } from '../../src/model/lease.ts';
+import type { Command } from '../../src/store/state/command.ts';
+import { type Bounds, leaseTermsOf, TICK_MS, waitTicksOf } from './bounds.ts';
+import { Interner, Memo } from './interner.ts';
+import { ALIVE, ANSWERED, DEAD, Layout, SENT, State } from './layout.ts';
+import type { Mutant } from './mutants.ts';
+import { Memories } from './section-memory.ts';
+import { type Applied, callerOf, Stores, type WindowValue } from './store-values.ts';
+import { Takeovers } from './takeovers.ts';
 
 /** Thrown when a run has allocated, or could allocate, a number that a guarantee forbids. */
 export class Violation extends Error {}

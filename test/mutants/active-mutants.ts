@@ -1,4 +1,4 @@
-import { type Mutant, mutant } from './mutant.js';
+import { type Mutant, mutant } from './mutant.ts';
 
 /** Seeded bugs in how callers find the active AllocSvr. */
 export const ACTIVE_MUTANTS: readonly Mutant[] = [

@@ -1,4 +1,4 @@
-import { type Mutant, mutant } from './mutant.js';
+import { type Mutant, mutant } from './mutant.ts';
 
 const GUARD = 'store/age-guard.ts';
 const GUARD_TEST = 'store/age-guard.test.ts';

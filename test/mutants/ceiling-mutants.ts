@@ -1,4 +1,4 @@
-import { type Mutant, mutant } from './mutant.js';
+import { type Mutant, mutant } from './mutant.ts';
 
 const STORE_TEST = 'store/state/ceilings.test.ts';
 const OWNER_TEST = 'alloc/counters/own-ceilings.test.ts';

@@ -2,7 +2,7 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import type { Workbench } from './workbench.js';
+import type { Workbench } from './workbench.ts';
 
 /** What one detector may take, in CPU seconds of its process; the system ends it there. */
 export const CPU_BUDGET_S = 600;

@@ -1,4 +1,4 @@
-import { type Mutant, mutant } from './mutant.js';
+import { type Mutant, mutant } from './mutant.ts';
 
 const CACHE_TEST = 'store/client/assignment-cache.test.ts';
 const BATCH_TEST = 'alloc/handoff/batches.test.ts';

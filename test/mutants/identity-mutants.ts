@@ -1,4 +1,4 @@
-import { type Mutant, mutant } from './mutant.js';
+import { type Mutant, mutant } from './mutant.ts';
 
 /** Seeded bugs that let a caller take the numbers of another cluster, or of another founding of its own. */
 export const IDENTITY_MUTANTS: readonly Mutant[] = [

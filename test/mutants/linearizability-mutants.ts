@@ -1,4 +1,4 @@
-import { type Mutant, mutant } from './mutant.js';
+import { type Mutant, mutant } from './mutant.ts';
 
 const LIVE_CHECK = ['../jepsen/sections.test.ts', 'keep their sections and routing linearizable'] as const;
 

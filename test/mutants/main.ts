@@ -1,17 +1,17 @@
 import { availableParallelism } from 'node:os';
 import { parseArgs } from 'node:util';
-import { parseShard } from '../harness/shard.js';
-import { printFinding } from '../harness/counts.js';
-import { MUTANTS } from './catalogue.js';
-import { killAll } from './child.js';
-import type { Mutant } from './mutant.js';
-import { runTests } from './run-tests.js';
-import { askSimulator, SIM_SEEDS, type SimVerdict } from './simulator.js';
-import { tableOf } from './table.js';
-import { troubleWith, type Verdict, verdictOf } from './verdict.js';
-import { Workbench } from './workbench.js';
+import { parseShard } from '../harness/shard.ts';
+import { printFinding } from '../harness/counts.ts';
+import { MUTANTS } from './catalogue.ts';
+import { killAll } from './child.ts';
+import type { Mutant } from './mutant.ts';
+import { runTests } from './run-tests.ts';
+import { askSimulator, SIM_SEEDS, type SimVerdict } from './simulator.ts';
+import { tableOf } from './table.ts';
+import { troubleWith, type Verdict, verdictOf } from './verdict.ts';
+import { Workbench } from './workbench.ts';
 // The tests of all mutants take the measurement from here, instead of each making its own.
-import '../harness/slowdown.js';
+import '../harness/slowdown.ts';
 
 const USAGE = `npm run mutants                    seeds each bug into a copy of the build and runs the test that must \
 notice it

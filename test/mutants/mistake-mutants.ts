@@ -1,6 +1,6 @@
-import { IDENTITY_MUTANTS } from './identity-mutants.js';
-import { type Mutant, mutant } from './mutant.js';
-import { STORE_MUTANTS } from './store-mutants.js';
+import { IDENTITY_MUTANTS } from './identity-mutants.ts';
+import { type Mutant, mutant } from './mutant.ts';
+import { STORE_MUTANTS } from './store-mutants.ts';
 
 const SCENARIOS = '../sim/mistakes.test.ts';
 

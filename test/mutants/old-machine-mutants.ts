@@ -1,4 +1,4 @@
-import { type Mutant, mutant } from './mutant.js';
+import { type Mutant, mutant } from './mutant.ts';
 
 /** Old disks, replaced machines, clones and firewalls. */
 export const OLD_MACHINE_MUTANTS: readonly Mutant[] = [

@@ -1,4 +1,4 @@
-import { type Mutant, mutant } from './mutant.js';
+import { type Mutant, mutant } from './mutant.ts';
 
 /** Seeded bugs in src/raft. */
 export const RAFT_MUTANTS: readonly Mutant[] = [

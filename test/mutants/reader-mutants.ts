@@ -1,4 +1,4 @@
-import { type Mutant, mutant } from './mutant.js';
+import { type Mutant, mutant } from './mutant.ts';
 
 /** Seeded bugs in early ranges, in the check of cursors and in lowering the write timeout. */
 export const READER_MUTANTS: readonly Mutant[] = [

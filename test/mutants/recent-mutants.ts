@@ -1,4 +1,4 @@
-import { type Mutant, mutant } from './mutant.js';
+import { type Mutant, mutant } from './mutant.ts';
 
 const OWNER_TEST = 'alloc/readers/stability.test.ts';
 const FEED_TEST = 'client/feed/feed.test.ts';

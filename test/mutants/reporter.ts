@@ -1,6 +1,6 @@
 import { appendFileSync } from 'node:fs';
 import Mocha from 'mocha';
-import { messageOf } from '../../src/base/errors.js';
+import { messageOf } from '../../src/base/errors.ts';
 
 /** How one test ended. */
 export interface TestEnd {

@@ -1,10 +1,10 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { type Ended, runNode } from './child.js';
-import type { Detector } from './mutant.js';
-import type { TestEnd } from './reporter.js';
-import type { Workbench } from './workbench.js';
+import { type Ended, runNode } from './child.ts';
+import type { Detector } from './mutant.ts';
+import type { TestEnd } from './reporter.ts';
+import type { Workbench } from './workbench.ts';
 
 export interface TestRun extends Ended {
   readonly tests: readonly TestEnd[];

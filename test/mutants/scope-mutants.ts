@@ -1,4 +1,4 @@
-import { type Mutant, mutant } from './mutant.js';
+import { type Mutant, mutant } from './mutant.ts';
 
 /** Bugs in transactions, scopes and the visibility check. */
 export const SCOPE_MUTANTS: readonly Mutant[] = [

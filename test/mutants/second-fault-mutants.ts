@@ -1,4 +1,4 @@
-import { type Mutant, mutant } from './mutant.js';
+import { type Mutant, mutant } from './mutant.ts';
 
 /** Seeded bugs that show only at a second fault, because the first one left wrong state behind. */
 export const SECOND_FAULT_MUTANTS: readonly Mutant[] = [

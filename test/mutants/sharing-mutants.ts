@@ -1,4 +1,4 @@
-import { type Mutant, mutant } from './mutant.js';
+import { type Mutant, mutant } from './mutant.ts';
 
 /** Seeded bugs by which one caller of a gateway would harm another. */
 export const SHARING_MUTANTS: readonly Mutant[] = [

@@ -1,6 +1,6 @@
 import { join } from 'node:path';
-import { CPU_BUDGET_S, runNode } from './child.js';
-import type { Workbench } from './workbench.js';
+import { CPU_BUDGET_S, runNode } from './child.ts';
+import type { Workbench } from './workbench.ts';
 
 /**
  * Seeds that the simulator tries on one mutant, from 1 on, until the first violation: less than a third of the budget.

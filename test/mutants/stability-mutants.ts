@@ -1,4 +1,4 @@
-import { type Mutant, mutant } from './mutant.js';
+import { type Mutant, mutant } from './mutant.ts';
 
 const TRACKER = 'alloc/readers/stability.ts';
 const TRACKER_TEST = 'alloc/readers/stability.test.ts';

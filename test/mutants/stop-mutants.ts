@@ -1,4 +1,4 @@
-import { type Mutant, mutant } from './mutant.js';
+import { type Mutant, mutant } from './mutant.ts';
 
 const FILE = 'admin/stop-check.ts';
 const TEST = 'admin/stop-check.test.ts';

@@ -1,4 +1,4 @@
-import { type Mutant, mutant } from './mutant.js';
+import { type Mutant, mutant } from './mutant.ts';
 
 /** Seeded bugs in src/store/state, src/store/storage and src/store/snapshot. */
 export const STORAGE_MUTANTS: readonly Mutant[] = [

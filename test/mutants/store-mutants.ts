@@ -1,4 +1,4 @@
-import { type Mutant, mutant } from './mutant.js';
+import { type Mutant, mutant } from './mutant.ts';
 
 /** Seeded bugs in the node, the services, the peers and the client of src/store. */
 export const STORE_MUTANTS: readonly Mutant[] = [

@@ -1,6 +1,6 @@
-import type { Mutant } from './mutant.js';
-import type { SimVerdict } from './simulator.js';
-import type { Verdict } from './verdict.js';
+import type { Mutant } from './mutant.ts';
+import type { SimVerdict } from './simulator.ts';
+import type { Verdict } from './verdict.ts';
 
 /** Mutant, rule, found by, CPU seconds; and what the simulator says, when it was asked. */
 export function tableOf(

@@ -1,7 +1,7 @@
-import { VIOLATION_MARKER } from '../harness/violation.js';
-import { CPU_BUDGET_S } from './child.js';
-import type { Mutant } from './mutant.js';
-import { testsOf, type TestRun } from './run-tests.js';
+import { VIOLATION_MARKER } from '../harness/violation.ts';
+import { CPU_BUDGET_S } from './child.ts';
+import type { Mutant } from './mutant.ts';
+import { testsOf, type TestRun } from './run-tests.ts';
 
 /**
  * How a mutant fared. `missed`: the test that is to notice it did not. `broken`: the run proves nothing, for the code

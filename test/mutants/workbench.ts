@@ -1,9 +1,9 @@
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { copyBuild } from '../harness/copy-build.js';
-import { projectRoot } from '../harness/project-root.js';
-import { type Mutant, mutate } from './mutant.js';
+import { copyBuild } from '../harness/copy-build.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { type Mutant, mutate } from './mutant.ts';
 
 /**
  * A copy of the built project in a temporary folder, in which one bug at a time may live. The build itself is never

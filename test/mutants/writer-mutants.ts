@@ -1,4 +1,4 @@
-import { type Mutant, mutant } from './mutant.js';
+import { type Mutant, mutant } from './mutant.ts';
 
 /** Bugs in write(), writeMany(), cancels and close(). */
 export const WRITER_MUTANTS: readonly Mutant[] = [

@@ -1,12 +1,12 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { SeqClient } from '../../src/client/client.js';
-import { MemorySeqServer } from '../../src/client/testing.js';
-import { projectRoot } from '../harness/project-root.js';
-import { blocksOf } from '../harness/blocks.js';
-import { skip } from '../harness/skip.js';
-import { installInto, run, strangerFolder, strangerProject } from './project.js';
+import { SeqClient } from '../../src/client/client.ts';
+import { MemorySeqServer } from '../../src/client/testing.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { blocksOf } from '../harness/blocks.ts';
+import { skip } from '../harness/skip.ts';
+import { installInto, run, strangerFolder, strangerProject } from './project.ts';
 
 const TEST_TOOLS = ['vitest@3.2.7', '@sinonjs/fake-timers@15'];
 /** The esbuild commands of the manual, by format. */

@@ -1,11 +1,11 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { projectRoot } from '../harness/project-root.js';
-import { blocksOf } from '../harness/blocks.js';
-import { skip } from '../harness/skip.js';
-import { packedPackage } from './installation.js';
-import { installInto, run, strangerProject } from './project.js';
+import { projectRoot } from '../harness/project-root.ts';
+import { blocksOf } from '../harness/blocks.ts';
+import { skip } from '../harness/skip.ts';
+import { packedPackage } from './installation.ts';
+import { installInto, run, strangerProject } from './project.ts';
 
 /**
  * What people have, under names of its own each, for one project can have several. TypeScript 7 is the repository's.

@@ -3,12 +3,12 @@ import { once } from 'node:events';
 import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { SYNC_PROBE_FILE } from '../../src/daemon/sync-probe.js';
-import { blocksOf } from '../harness/blocks.js';
-import { projectRoot } from '../harness/project-root.js';
-import { until } from '../harness/until.js';
-import { installation, type Installation } from './installation.js';
-import { atEnd, environment, run, strangerFolder } from './project.js';
+import { SYNC_PROBE_FILE } from '../../src/daemon/sync-probe.ts';
+import { blocksOf } from '../harness/blocks.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { until } from '../harness/until.ts';
+import { installation, type Installation } from './installation.ts';
+import { atEnd, environment, run, strangerFolder } from './project.ts';
 
 const LIMIT_MS = 60_000;
 /** The extensions that nodemon or Jest watch by default. */

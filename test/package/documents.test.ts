@@ -2,13 +2,13 @@ import { spawnSync } from 'node:child_process';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { DEFAULT_PORT } from '../../src/cli/connect/connection.js';
-import { HTTP_PROXY_OFFSET, REDIS_OFFSET } from '../../src/cli/dev/layout.js';
-import { projectRoot } from '../harness/project-root.js';
-import { type Block, blocksOf } from '../harness/blocks.js';
-import { skip } from '../harness/skip.js';
-import { installation, type Installation } from './installation.js';
-import type { Outcome } from './project.js';
+import { DEFAULT_PORT } from '../../src/cli/connect/connection.ts';
+import { HTTP_PROXY_OFFSET, REDIS_OFFSET } from '../../src/cli/dev/layout.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { type Block, blocksOf } from '../harness/blocks.ts';
+import { skip } from '../harness/skip.ts';
+import { installation, type Installation } from './installation.ts';
+import type { Outcome } from './project.ts';
 
 /** What documents say of where a cluster is, unless they say otherwise. */
 const USUAL_ADDRESS = `127.0.0.1:${DEFAULT_PORT}`;

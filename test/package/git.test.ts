@@ -2,10 +2,10 @@ import { existsSync, readdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join, relative, sep } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { expect } from 'chai';
-import { projectRoot } from '../harness/project-root.js';
-import { skip } from '../harness/skip.js';
-import { packedPackage } from './installation.js';
-import { installInto, type Outcome, run, startCluster, strangerFolder, strangerProject } from './project.js';
+import { projectRoot } from '../harness/project-root.ts';
+import { skip } from '../harness/skip.ts';
+import { packedPackage } from './installation.ts';
+import { installInto, type Outcome, run, startCluster, strangerFolder, strangerProject } from './project.ts';
 
 const PROGRAM = `
 import { SeqClient } from 'seqsvr/client';

@@ -1,8 +1,8 @@
 import { chmodSync, mkdirSync, readdirSync, rmSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
-import { projectRoot } from '../harness/project-root.js';
-import { type DevCluster } from '../harness/cluster/dev-cluster.js';
-import { installInto, type Outcome, run, startCluster, strangerFolder, strangerProject } from './project.js';
+import { projectRoot } from '../harness/project-root.ts';
+import { type DevCluster } from '../harness/cluster/dev-cluster.ts';
+import { installInto, type Outcome, run, startCluster, strangerFolder, strangerProject } from './project.ts';
 
 /** What `npm pack` says of the package. */
 export interface Packed {

@@ -1,12 +1,12 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { blocksOf } from '../harness/blocks.js';
-import { expectSeq } from '../harness/expect-seq.js';
-import { projectRoot } from '../harness/project-root.js';
-import { skip } from '../harness/skip.js';
-import { packedPackage } from './installation.js';
-import { installInto, run, startCluster, strangerProject } from './project.js';
+import { blocksOf } from '../harness/blocks.ts';
+import { expectSeq } from '../harness/expect-seq.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { skip } from '../harness/skip.ts';
+import { packedPackage } from './installation.ts';
+import { installInto, run, startCluster, strangerProject } from './project.ts';
 
 describe('the package under pnpm', function () {
   this.timeout(300_000);

@@ -2,7 +2,7 @@ import { execFile } from 'node:child_process';
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
-import { type DevCluster, startDevCluster } from '../harness/cluster/dev-cluster.js';
+import { type DevCluster, startDevCluster } from '../harness/cluster/dev-cluster.ts';
 
 /** One command may take so long: an installation from a registry that is slow. */
 const COMMAND_LIMIT_MS = 120_000;

@@ -2,10 +2,10 @@ import { cpSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { expect } from 'chai';
-import { type MemorySeqInjection, MemorySeqServer } from '../../src/client/testing.js';
-import { projectRoot } from '../harness/project-root.js';
-import { violation } from '../harness/violation.js';
-import { installation, type Installation } from './installation.js';
+import { type MemorySeqInjection, MemorySeqServer } from '../../src/client/testing.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { violation } from '../harness/violation.ts';
+import { installation, type Installation } from './installation.ts';
 
 type RawCounter = bigint | { readonly key: string };
 

@@ -1,10 +1,10 @@
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join, posix } from 'node:path';
 import { expect } from 'chai';
-import { runListingScripts } from '../harness/processes/loaded-scripts.js';
-import { projectRoot } from '../harness/project-root.js';
-import { installation, type Installation } from './installation.js';
-import { run, strangerFolder } from './project.js';
+import { runListingScripts } from '../harness/processes/loaded-scripts.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { installation, type Installation } from './installation.ts';
+import { run, strangerFolder } from './project.ts';
 
 /** The package is a tool that many download: what makes it larger is to be on purpose. */
 const PACKED_BYTES_MAX = 3_300_000;

@@ -1,11 +1,11 @@
 import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { startDevCluster } from '../harness/cluster/dev-cluster.js';
-import { expectSeq } from '../harness/expect-seq.js';
-import { skip } from '../harness/skip.js';
-import { packedPackage } from './installation.js';
-import { atEnd, environment, installInto, run, strangerProject } from './project.js';
+import { startDevCluster } from '../harness/cluster/dev-cluster.ts';
+import { expectSeq } from '../harness/expect-seq.ts';
+import { skip } from '../harness/skip.ts';
+import { packedPackage } from './installation.ts';
+import { atEnd, environment, installInto, run, strangerProject } from './project.ts';
 
 describe("the package under Yarn 4 with Plug'n'Play", function () {
   this.timeout(300_000);

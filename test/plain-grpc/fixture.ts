@@ -1,8 +1,8 @@
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
-import { copyBuild, copyRunnable } from '../harness/copy-build.js';
-import { projectRoot } from '../harness/project-root.js';
+import { copyBuild, copyRunnable } from '../harness/copy-build.ts';
+import { projectRoot } from '../harness/project-root.ts';
 
 /** The grpc-js of a fixture says that it is this. */
 export const UNKNOWN_VERSION = '1.99.0';

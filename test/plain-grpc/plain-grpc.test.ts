@@ -3,12 +3,12 @@ import { once } from 'node:events';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { GRPC_TESTED } from '../../src/rpc/server/grpc-internals.js';
-import { projectRoot } from '../harness/project-root.js';
-import { type DevCluster, startDevCluster } from '../harness/cluster/dev-cluster.js';
-import { skip } from '../harness/skip.js';
-import { expectSeq } from '../harness/expect-seq.js';
-import { UnknownGrpcFixture, UNKNOWN_VERSION } from './fixture.js';
+import { GRPC_TESTED } from '../../src/rpc/server/grpc-internals.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { type DevCluster, startDevCluster } from '../harness/cluster/dev-cluster.ts';
+import { skip } from '../harness/skip.ts';
+import { expectSeq } from '../harness/expect-seq.ts';
+import { UnknownGrpcFixture, UNKNOWN_VERSION } from './fixture.ts';
 
 /** Where a gRPC server or client of ours is real. */
 const SUITES = [

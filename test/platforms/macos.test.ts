@@ -1,9 +1,9 @@
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { run } from '../harness/processes/run.js';
-import { need } from '../harness/processes/tools.js';
-import { skip } from '../harness/skip.js';
+import { run } from '../harness/processes/run.ts';
+import { need } from '../harness/processes/tools.ts';
+import { skip } from '../harness/skip.ts';
 
 /** A live cluster, and the units that depend on addresses, temporary paths or /proc. */
 const FILES = [

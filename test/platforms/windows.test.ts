@@ -1,16 +1,16 @@
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join, win32 } from 'node:path';
 import { expect } from 'chai';
-import { programVersion } from '../../src/daemon/version.js';
-import { blocksOf } from '../harness/blocks.js';
-import { expectSeq } from '../harness/expect-seq.js';
-import { pathsBelow } from '../harness/platform.js';
-import { freeDevPort } from '../harness/ports.js';
-import { run } from '../harness/processes/run.js';
-import { need } from '../harness/processes/tools.js';
-import { skip } from '../harness/skip.js';
-import { eventually } from '../harness/until.js';
-import { CHECKOUT, STEP_LIMIT_MS, WINE, type WindowsProgram, Wine } from './wine.js';
+import { programVersion } from '../../src/daemon/version.ts';
+import { blocksOf } from '../harness/blocks.ts';
+import { expectSeq } from '../harness/expect-seq.ts';
+import { pathsBelow } from '../harness/platform.ts';
+import { freeDevPort } from '../harness/ports.ts';
+import { run } from '../harness/processes/run.ts';
+import { need } from '../harness/processes/tools.ts';
+import { skip } from '../harness/skip.ts';
+import { eventually } from '../harness/until.ts';
+import { CHECKOUT, STEP_LIMIT_MS, WINE, type WindowsProgram, Wine } from './wine.ts';
 
 const NPM = ['node', 'C:\\node\\node_modules\\npm\\bin\\npm-cli.js'];
 const RELEASE = `seqsvr-server-${programVersion()}.tgz`;

@@ -3,9 +3,9 @@ import { once } from 'node:events';
 import { closeSync, mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { run } from '../harness/processes/run.js';
-import { projectRoot } from '../harness/project-root.js';
-import { until } from '../harness/until.js';
+import { run } from '../harness/processes/run.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { until } from '../harness/until.ts';
 
 /** Runs one of Wine's programs. `.ci/install` puts it there. */
 export const WINE = join(projectRoot, 'node_modules/.cache/wine/run');

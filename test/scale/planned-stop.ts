@@ -1,14 +1,14 @@
-import { OwnedSections } from '../../src/alloc/counters/owned-sections.js';
-import { SectionAllocator } from '../../src/alloc/counters/section-allocator.js';
-import { Releaser } from '../../src/alloc/handoff/releaser.js';
-import { sectionsIn } from '../../src/arbiter/cluster-view.js';
-import { planDrain } from '../../src/arbiter/planner.js';
-import { systemClock } from '../../src/base/clock.js';
-import { systemRandom } from '../../src/base/random.js';
-import { uidCountOf } from '../../src/model/geometry.js';
-import { type Slot, toSectionId } from '../../src/model/ids.js';
-import type { Caller } from '../../src/store/state/command.js';
-import { ScaledSet } from '../harness/fixtures/full-set.js';
+import { OwnedSections } from '../../src/alloc/counters/owned-sections.ts';
+import { SectionAllocator } from '../../src/alloc/counters/section-allocator.ts';
+import { Releaser } from '../../src/alloc/handoff/releaser.ts';
+import { sectionsIn } from '../../src/arbiter/cluster-view.ts';
+import { planDrain } from '../../src/arbiter/planner.ts';
+import { systemClock } from '../../src/base/clock.ts';
+import { systemRandom } from '../../src/base/random.ts';
+import { uidCountOf } from '../../src/model/geometry.ts';
+import { type Slot, toSectionId } from '../../src/model/ids.ts';
+import type { Caller } from '../../src/store/state/command.ts';
+import { ScaledSet } from '../harness/fixtures/full-set.ts';
 
 /** What the planned stop of one AllocSvr comes to, without network and disks. */
 export interface StopFigures {

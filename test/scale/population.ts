@@ -1,8 +1,8 @@
-import { messageOf } from '../../src/base/errors.js';
-import type { SeqClient, SeqError } from '../../src/client/client.js';
-import type { WatchedClient } from '../harness/load/watched-client.js';
-import { pause } from '../harness/until.js';
-import { violation } from '../harness/violation.js';
+import { messageOf } from '../../src/base/errors.ts';
+import type { SeqClient, SeqError } from '../../src/client/client.ts';
+import type { WatchedClient } from '../harness/load/watched-client.ts';
+import { pause } from '../harness/until.ts';
+import { violation } from '../harness/violation.ts';
 
 /** Counters in one `nextMany`. */
 const BATCH = 1_000;

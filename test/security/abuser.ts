@@ -1,5 +1,5 @@
 import { setPriority } from 'node:os';
-import { ATTACKS } from './attacks/all.js';
+import { ATTACKS } from './attacks/all.ts';
 
 /**
  * The hostile client, a process of its own: `abuser.js NAME HOST PORT light|full`. It attacks until its parent asks

@@ -1,5 +1,5 @@
-import type { Target } from '../harness/network/raw-http2.js';
-import { pause } from '../harness/until.js';
+import type { Target } from '../harness/network/raw-http2.ts';
+import { pause } from '../harness/until.ts';
 
 /**
  * How long an abuser rests before it comes again after it was cut, in ms: what costs a server is what it is sent, and

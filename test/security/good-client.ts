@@ -1,9 +1,9 @@
-import { Canceller } from '../../src/base/cancellation.js';
-import { systemClock } from '../../src/base/clock.js';
-import { systemRandom } from '../../src/base/random.js';
-import { LoadStats, NextCalls, runLoad } from '../../src/cli/bench/load.js';
-import { BenchOrderChecker } from '../../src/cli/bench/order-checker.js';
-import { SeqClient } from '../../src/client/client.js';
+import { Canceller } from '../../src/base/cancellation.ts';
+import { systemClock } from '../../src/base/clock.ts';
+import { systemRandom } from '../../src/base/random.ts';
+import { LoadStats, NextCalls, runLoad } from '../../src/cli/bench/load.ts';
+import { BenchOrderChecker } from '../../src/cli/bench/order-checker.ts';
+import { SeqClient } from '../../src/client/client.ts';
 
 const UID_COUNT = 1_000;
 const FIRST_UID = 1n;

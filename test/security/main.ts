@@ -1,14 +1,14 @@
 import { parseArgs } from 'node:util';
-import { messageOf } from '../../src/base/errors.js';
-import { PROTOCOLS } from '../harness/load/gateway-callers.js';
-import { addPassedCase, passedCasesOf } from '../harness/passed-cases.js';
-import { parseShard } from '../harness/shard.js';
-import { printFinding } from '../harness/counts.js';
-import { SLOWDOWN } from '../harness/slowdown.js';
-import type { Attack } from './attack.js';
-import { ATTACKS } from './attacks/all.js';
-import { type Front, playNeighbours } from './neighbours/neighbours.js';
-import { BOUNDS, formsOf, NEWCOMER_MAX_MS, siege, type SiegeReport, type Terms, type Victim } from './siege.js';
+import { messageOf } from '../../src/base/errors.ts';
+import { PROTOCOLS } from '../harness/load/gateway-callers.ts';
+import { addPassedCase, passedCasesOf } from '../harness/passed-cases.ts';
+import { parseShard } from '../harness/shard.ts';
+import { printFinding } from '../harness/counts.ts';
+import { SLOWDOWN } from '../harness/slowdown.ts';
+import type { Attack } from './attack.ts';
+import { ATTACKS } from './attacks/all.ts';
+import { type Front, playNeighbours } from './neighbours/neighbours.ts';
+import { BOUNDS, formsOf, NEWCOMER_MAX_MS, siege, type SiegeReport, type Terms, type Victim } from './siege.ts';
 
 const SECONDS = 10;
 const QUICK_SECONDS = 3;

@@ -1,15 +1,15 @@
 import { type ChildProcess, fork } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
-import { messageOf } from '../../src/base/errors.js';
-import { splitAddress } from '../../src/model/address.js';
-import { cpuMicrosOf } from '../harness/processes/process-figures.js';
-import { TestCluster } from '../harness/cluster/cluster.js';
-import { scaled } from '../harness/slowdown.js';
-import { pause, until } from '../harness/until.js';
-import { violation } from '../harness/violation.js';
-import type { Attack } from './attack.js';
-import { firstNumberMs, GoodClient, type GoodFigures } from './good-client.js';
+import { messageOf } from '../../src/base/errors.ts';
+import { splitAddress } from '../../src/model/address.ts';
+import { cpuMicrosOf } from '../harness/processes/process-figures.ts';
+import { TestCluster } from '../harness/cluster/cluster.ts';
+import { scaled } from '../harness/slowdown.ts';
+import { pause, until } from '../harness/until.ts';
+import { violation } from '../harness/violation.ts';
+import type { Attack } from './attack.ts';
+import { firstNumberMs, GoodClient, type GoodFigures } from './good-client.ts';
 
 /** What a siege must stay below. The times grow on a slow machine, and the memory does not. */
 export const BOUNDS = {

@@ -1,16 +1,16 @@
-import type { SealedCounters } from '../../src/alloc/counters/counters.js';
-import type { AllocEvent } from '../../src/alloc/events.js';
-import type { SavedCounters } from '../../src/alloc/handoff/handoff.js';
-import type { KnownStoresFile } from '../../src/alloc/known-stores.js';
-import type { AllocNode } from '../../src/alloc/node.js';
-import { AllocServer, type AllocServerOptions } from '../../src/alloc/server.js';
-import { SeqError } from '../../src/base/errors.js';
-import { type Incarnation, parseIncarnation } from '../../src/model/ids.js';
-import type { WatchCountersResponse } from '../../src/rpc/gen/seqsvr/v1/seq.js';
-import type { SimNet } from './net.js';
-import { type MachineClock, SimProcess } from './process.js';
-import { type Listeners, simWire } from './wire.js';
-import type { World } from './world.js';
+import type { SealedCounters } from '../../src/alloc/counters/counters.ts';
+import type { AllocEvent } from '../../src/alloc/events.ts';
+import type { SavedCounters } from '../../src/alloc/handoff/handoff.ts';
+import type { KnownStoresFile } from '../../src/alloc/known-stores.ts';
+import type { AllocNode } from '../../src/alloc/node.ts';
+import { AllocServer, type AllocServerOptions } from '../../src/alloc/server.ts';
+import { SeqError } from '../../src/base/errors.ts';
+import { type Incarnation, parseIncarnation } from '../../src/model/ids.ts';
+import type { WatchCountersResponse } from '../../src/rpc/gen/seqsvr/v1/seq.ts';
+import type { SimNet } from './net.ts';
+import { type MachineClock, SimProcess } from './process.ts';
+import { type Listeners, simWire } from './wire.ts';
+import type { World } from './world.ts';
 
 export interface AllocWitness {
   onAllocEvent(host: AllocHost, event: AllocEvent): void;

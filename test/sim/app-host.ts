@@ -1,6 +1,6 @@
-import type { SeqClient } from '../../src/client/client.js';
-import type { SimCluster } from './cluster.js';
-import { type MachineClock, SimProcess } from './process.js';
+import type { SeqClient } from '../../src/client/client.ts';
+import type { SimCluster } from './cluster.ts';
+import { type MachineClock, SimProcess } from './process.ts';
 
 /** One run of an application. */
 export interface App {

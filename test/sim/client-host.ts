@@ -1,13 +1,13 @@
-import { SeqError } from '../../src/base/errors.js';
-import type { SeqClient } from '../../src/client/client.js';
-import type { AdvanceRequest, NextManyRequest, NextRequest } from '../../src/rpc/gen/seqsvr/v1/seq.js';
-import type { AnyOperation, RecordedOperation, RecordedOutcome } from '../../src/verify/history.js';
-import type { SimCluster } from './cluster.js';
-import { counterAt, counterField, type CounterId, KEYS } from './counter-id.js';
-import type { SimOptions } from './options.js';
-import { MachineClock, SimProcess } from './process.js';
-import type { UnheardOp } from './unheard-frames.js';
-import type { World } from './world.js';
+import { SeqError } from '../../src/base/errors.ts';
+import type { SeqClient } from '../../src/client/client.ts';
+import type { AdvanceRequest, NextManyRequest, NextRequest } from '../../src/rpc/gen/seqsvr/v1/seq.ts';
+import type { AnyOperation, RecordedOperation, RecordedOutcome } from '../../src/verify/history.ts';
+import type { SimCluster } from './cluster.ts';
+import { counterAt, counterField, type CounterId, KEYS } from './counter-id.ts';
+import type { SimOptions } from './options.ts';
+import { MachineClock, SimProcess } from './process.ts';
+import type { UnheardOp } from './unheard-frames.ts';
+import type { World } from './world.ts';
 
 /** A floor that is higher than any counter gets in a simulation. */
 export const FALSE_FLOOR = 2n ** 60n;

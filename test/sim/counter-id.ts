@@ -1,7 +1,7 @@
-import type { Counter, SeqClient } from '../../src/client/client.js';
-import type { KeySlots } from '../../src/model/keys.js';
-import { SeededRandom } from '../harness/seeded-random.js';
-import type { SimOptions } from './options.js';
+import type { Counter, SeqClient } from '../../src/client/client.ts';
+import type { KeySlots } from '../../src/model/keys.ts';
+import { SeededRandom } from '../harness/seeded-random.ts';
+import type { SimOptions } from './options.ts';
 
 /** A uid or a key. */
 export type CounterId = bigint | string;

@@ -1,7 +1,7 @@
-import type { SeededRandom } from '../harness/seeded-random.js';
-import type { SimCluster } from './cluster.js';
-import { FAST_DISK } from './disk.js';
-import type { StoreHost } from './store-host.js';
+import type { SeededRandom } from '../harness/seeded-random.ts';
+import type { SimCluster } from './cluster.ts';
+import { FAST_DISK } from './disk.ts';
+import type { StoreHost } from './store-host.ts';
 
 /**
  * No other fault is injected for this long after a disk is reverted to an old copy, so that the leader can detect it.

@@ -1,8 +1,8 @@
-import type { DataDir, Identity, Quarantine } from '../../src/store/storage/data-dir.js';
-import type { Database, Disk, DiskFile, DatabaseOperation } from '../../src/store/storage/database.js';
-import { CorruptionError } from '../../src/store/storage/errors.js';
-import type { SeededRandom } from '../harness/seeded-random.js';
-import type { SimProcess } from './process.js';
+import type { DataDir, Identity, Quarantine } from '../../src/store/storage/data-dir.ts';
+import type { Database, Disk, DiskFile, DatabaseOperation } from '../../src/store/storage/database.ts';
+import { CorruptionError } from '../../src/store/storage/errors.ts';
+import type { SeededRandom } from '../harness/seeded-random.ts';
+import type { SimProcess } from './process.ts';
 
 /** The duration of a write: a minimum, plus an exponentially distributed extra time with the given mean. */
 export interface DiskPace {

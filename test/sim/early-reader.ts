@@ -1,6 +1,6 @@
-import { sleep } from '../../src/base/clock.js';
-import { type App, AppHost } from './app-host.js';
-import type { SimCluster } from './cluster.js';
+import { sleep } from '../../src/base/clock.ts';
+import { type App, AppHost } from './app-host.ts';
+import type { SimCluster } from './cluster.ts';
 
 const COUNTER_COUNT = 1_000;
 const WRITE_EVERY_MS = 10;

@@ -1,7 +1,7 @@
-import type { SeededRandom } from '../harness/seeded-random.js';
-import type { AllocHost } from './alloc-host.js';
-import type { SimCluster } from './cluster.js';
-import type { StoreHost } from './store-host.js';
+import type { SeededRandom } from '../harness/seeded-random.ts';
+import type { AllocHost } from './alloc-host.ts';
+import type { SimCluster } from './cluster.ts';
+import type { StoreHost } from './store-host.ts';
 
 /** The time that a busy process needs for each event, from slightly slow to almost stalled. */
 const TURNS_MS = [0.05, 0.3, 1, 3] as const;

@@ -1,16 +1,16 @@
-import { SeededRandom } from '../harness/seeded-random.js';
-import type { AllocHost } from './alloc-host.js';
-import type { SimCluster } from './cluster.js';
-import { DiskFaults } from './disk-faults.js';
-import { EverydayFaults } from './everyday-faults.js';
-import { type Fault, type FaultKind, isMistake } from './fault-kinds.js';
-import { MoveFaults } from './move-faults.js';
-import { NetworkFaults } from './network-faults.js';
-import { OperatorFaults } from './operator-faults.js';
-import type { SimProcess } from './process.js';
-import { SectionFaults } from './section-faults.js';
-import type { StoreHost } from './store-host.js';
-import { StoreReplacement } from './store-replacement.js';
+import { SeededRandom } from '../harness/seeded-random.ts';
+import type { AllocHost } from './alloc-host.ts';
+import type { SimCluster } from './cluster.ts';
+import { DiskFaults } from './disk-faults.ts';
+import { EverydayFaults } from './everyday-faults.ts';
+import { type Fault, type FaultKind, isMistake } from './fault-kinds.ts';
+import { MoveFaults } from './move-faults.ts';
+import { NetworkFaults } from './network-faults.ts';
+import { OperatorFaults } from './operator-faults.ts';
+import type { SimProcess } from './process.ts';
+import { SectionFaults } from './section-faults.ts';
+import type { StoreHost } from './store-host.ts';
+import { StoreReplacement } from './store-replacement.ts';
 
 /** The hosts that a fault hits and its duration, both drawn from the fault's own seed. */
 interface Target {

@@ -2,18 +2,18 @@ import { execFileSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { parseArgs } from 'node:util';
-import { projectRoot } from '../harness/project-root.js';
-import { violation } from '../harness/violation.js';
-import { printFinding } from '../harness/counts.js';
-import type { Fault } from './fault-kinds.js';
-import { drawOptions, MODES, type SimOptions } from './options.js';
-import { runSeeds } from './pool.js';
-import { addProgress, readProgress } from './progress.js';
-import { simulate, type SimResult } from './run.js';
-import { shrink } from './shrink.js';
-import { MISTAKE_SITUATIONS, SITUATIONS, SLOW_SITUATIONS } from './situations.js';
-import { neverReached, Tally } from './tally.js';
-import type { Failure } from './summary.js';
+import { projectRoot } from '../harness/project-root.ts';
+import { violation } from '../harness/violation.ts';
+import { printFinding } from '../harness/counts.ts';
+import type { Fault } from './fault-kinds.ts';
+import { drawOptions, MODES, type SimOptions } from './options.ts';
+import { runSeeds } from './pool.ts';
+import { addProgress, readProgress } from './progress.ts';
+import { simulate, type SimResult } from './run.ts';
+import { shrink } from './shrink.ts';
+import { MISTAKE_SITUATIONS, SITUATIONS, SLOW_SITUATIONS } from './situations.ts';
+import { neverReached, Tally } from './tally.ts';
+import type { Failure } from './summary.ts';
 
 const USAGE = `npm run sim -- --seed S [--log] [--no-shrink] [--save FILE] one seed, with the end of its trace
 npm run sim -- --file FILE                                 a seed that was saved, with its options and faults

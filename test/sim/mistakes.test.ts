@@ -1,10 +1,10 @@
 import { expect } from 'chai';
-import { violation } from '../harness/violation.js';
-import type { MistakeKind } from './fault-kinds.js';
-import { CALM } from './net.js';
-import { drawMistakeOptions, type SimOptions } from './options.js';
-import { runSeeds } from './pool.js';
-import { simulate } from './run.js';
+import { violation } from '../harness/violation.ts';
+import type { MistakeKind } from './fault-kinds.ts';
+import { CALM } from './net.ts';
+import { drawMistakeOptions, type SimOptions } from './options.ts';
+import { runSeeds } from './pool.ts';
+import { simulate } from './run.ts';
 
 const SEEDS = 16;
 

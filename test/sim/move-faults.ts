@@ -1,11 +1,11 @@
-import type { SealedSection } from '../../src/alloc/handoff/holds.js';
-import { locate } from '../../src/model/geometry.js';
-import { parseUid, type SectionId } from '../../src/model/ids.js';
-import { locateKey } from '../../src/model/keys.js';
-import type { SeededRandom } from '../harness/seeded-random.js';
-import type { AllocHost } from './alloc-host.js';
-import type { SimCluster } from './cluster.js';
-import type { OperatorFaults } from './operator-faults.js';
+import type { SealedSection } from '../../src/alloc/handoff/holds.ts';
+import { locate } from '../../src/model/geometry.ts';
+import { parseUid, type SectionId } from '../../src/model/ids.ts';
+import { locateKey } from '../../src/model/keys.ts';
+import type { SeededRandom } from '../harness/seeded-random.ts';
+import type { AllocHost } from './alloc-host.ts';
+import type { SimCluster } from './cluster.ts';
+import type { OperatorFaults } from './operator-faults.ts';
 
 /** How long a stopped AllocSvr stays down, counted from its signal. */
 const RESTART_MS = 300;

@@ -1,5 +1,5 @@
-import type { SeededRandom } from '../harness/seeded-random.js';
-import type { World } from './world.js';
+import type { SeededRandom } from '../harness/seeded-random.ts';
+import type { World } from './world.ts';
 
 /** The behaviour of the simulated network. Probabilities apply to each message. */
 export interface NetRates {

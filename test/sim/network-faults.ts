@@ -1,5 +1,5 @@
-import type { SeededRandom } from '../harness/seeded-random.js';
-import type { SimCluster } from './cluster.js';
+import type { SeededRandom } from '../harness/seeded-random.ts';
+import type { SimCluster } from './cluster.ts';
 
 interface Cut {
   readonly from: string;

@@ -1,16 +1,16 @@
 import { expect } from 'chai';
-import { messageOf, SeqError } from '../../src/base/errors.js';
-import { atOnce } from '../../src/base/slices.js';
-import type { SeededRandom } from '../harness/seeded-random.js';
-import { violation } from '../harness/violation.js';
-import { Recorder } from './client-host.js';
-import type { Deployment } from './mistakes/deployment.js';
-import { KEYS, Production, SERVICE_LIMIT_MS } from './mistakes/production.js';
-import { Site } from './mistakes/site.js';
-import { CALM } from './net.js';
-import { OnlineCheck } from './online-check.js';
-import { drawMistakeOptions } from './options.js';
-import type { StoreHost } from './store-host.js';
+import { messageOf, SeqError } from '../../src/base/errors.ts';
+import { atOnce } from '../../src/base/slices.ts';
+import type { SeededRandom } from '../harness/seeded-random.ts';
+import { violation } from '../harness/violation.ts';
+import { Recorder } from './client-host.ts';
+import type { Deployment } from './mistakes/deployment.ts';
+import { KEYS, Production, SERVICE_LIMIT_MS } from './mistakes/production.ts';
+import { Site } from './mistakes/site.ts';
+import { CALM } from './net.ts';
+import { OnlineCheck } from './online-check.ts';
+import { drawMistakeOptions } from './options.ts';
+import type { StoreHost } from './store-host.ts';
 
 const SEEDS = 3;
 const HOUR_MS = 3_600_000;

@@ -1,6 +1,6 @@
-import { encodeKey, keySlotOf, type KeySlots } from '../../src/model/keys.js';
-import { type AnyOperation, counterOf } from '../../src/verify/history.js';
-import { type CounterId, showCounter } from './counter-id.js';
+import { encodeKey, keySlotOf, type KeySlots } from '../../src/model/keys.ts';
+import { type AnyOperation, counterOf } from '../../src/verify/history.ts';
+import { type CounterId, showCounter } from './counter-id.ts';
 
 /**
  * Checks each reply as it arrives: its number must be unique, and above every number that was returned before the call

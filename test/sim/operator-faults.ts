@@ -1,13 +1,13 @@
-import { SeqError } from '../../src/base/errors.js';
-import { NEWEST_LEVEL } from '../../src/model/cluster-level.js';
-import { parseAllocId, toSectionId } from '../../src/model/ids.js';
-import { keySectionCountOf } from '../../src/model/keys.js';
-import type { SeededRandom } from '../harness/seeded-random.js';
-import type { AllocHost } from './alloc-host.js';
-import type { SimCluster } from './cluster.js';
-import { counterAt, type CounterId } from './counter-id.js';
-import type { NetworkFaults } from './network-faults.js';
-import type { StoreHost } from './store-host.js';
+import { SeqError } from '../../src/base/errors.ts';
+import { NEWEST_LEVEL } from '../../src/model/cluster-level.ts';
+import { parseAllocId, toSectionId } from '../../src/model/ids.ts';
+import { keySectionCountOf } from '../../src/model/keys.ts';
+import type { SeededRandom } from '../harness/seeded-random.ts';
+import type { AllocHost } from './alloc-host.ts';
+import type { SimCluster } from './cluster.ts';
+import { counterAt, type CounterId } from './counter-id.ts';
+import type { NetworkFaults } from './network-faults.ts';
+import type { StoreHost } from './store-host.ts';
 
 /** How long the removal of a member may stay undecided. */
 const SHRINK_MS = 20_000;

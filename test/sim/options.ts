@@ -1,7 +1,7 @@
-import { DEFAULT_RAISE_AHEAD_MS } from '../../src/alloc/counters/preallocator.js';
-import type { STABILITY_LIMITS } from '../../src/alloc/readers/stability.js';
-import { DEFAULT_LEASE_TERMS, DEFAULT_RENEW_EVERY_MS } from '../../src/model/lease.js';
-import { SeededRandom } from '../harness/seeded-random.js';
+import { DEFAULT_RAISE_AHEAD_MS } from '../../src/alloc/counters/preallocator.ts';
+import type { STABILITY_LIMITS } from '../../src/alloc/readers/stability.ts';
+import { DEFAULT_LEASE_TERMS, DEFAULT_RENEW_EVERY_MS } from '../../src/model/lease.ts';
+import { SeededRandom } from '../harness/seeded-random.ts';
 import {
   APP_FAULTS,
   EVERYDAY_FAULTS,
@@ -11,8 +11,8 @@ import {
   MOVE_FAULTS,
   STAGED_FAULTS,
   UPGRADE_FAULT,
-} from './fault-kinds.js';
-import { CALM } from './net.js';
+} from './fault-kinds.ts';
+import { CALM } from './net.ts';
 
 /**
  * The parameters that are drawn from a seed before the simulation starts. They are printed with each failure, because

@@ -1,11 +1,11 @@
-import { ceilingOf, type Ceilings, highestOf, slotsOf } from '../../src/model/ceilings.js';
-import type { SectionId, Seq } from '../../src/model/ids.js';
-import { isNewer, type Version } from '../../src/model/version.js';
-import type { StoreNode } from '../../src/store/node.js';
-import { checkInvariants, type RaftView, viewOf } from '../harness/fixtures/raft-invariants.js';
-import type { AllocHost } from './alloc-host.js';
-import type { SimProcess } from './process.js';
-import type { StoreHost } from './store-host.js';
+import { ceilingOf, type Ceilings, highestOf, slotsOf } from '../../src/model/ceilings.ts';
+import type { SectionId, Seq } from '../../src/model/ids.ts';
+import { isNewer, type Version } from '../../src/model/version.ts';
+import type { StoreNode } from '../../src/store/node.ts';
+import { checkInvariants, type RaftView, viewOf } from '../harness/fixtures/raft-invariants.ts';
+import type { AllocHost } from './alloc-host.ts';
+import type { SimProcess } from './process.ts';
+import type { StoreHost } from './store-host.ts';
 
 /** The AllocSvrs' state is checked only once in this many events. Each of their replies is checked separately. */
 const ALLOCS_EVERY_EVENTS = 25;

@@ -1,6 +1,6 @@
-import { SimCluster } from './cluster.js';
-import { CALM } from './net.js';
-import { drawOptions, type SimOptions } from './options.js';
+import { SimCluster } from './cluster.ts';
+import { CALM } from './net.ts';
+import { drawOptions, type SimOptions } from './options.ts';
 
 /** The product's default timing, on a network without faults. */
 export const ORDINARY = {

@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import { parseAllocId } from '../../src/model/ids.js';
-import { violation } from '../harness/violation.js';
-import type { AllocHost } from './alloc-host.js';
-import type { SimOptions } from './options.js';
-import { clusterOf } from './ordinary.js';
+import { parseAllocId } from '../../src/model/ids.ts';
+import { violation } from '../harness/violation.ts';
+import type { AllocHost } from './alloc-host.ts';
+import type { SimOptions } from './options.ts';
+import { clusterOf } from './ordinary.ts';
 
 const FAILOVER_MAX_MS = 20_000;
 /** Long enough for any decision that probes could cause. */

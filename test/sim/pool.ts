@@ -1,6 +1,6 @@
 import { Worker } from 'node:worker_threads';
-import type { Mode } from './options.js';
-import type { RunSummary } from './summary.js';
+import type { Mode } from './options.ts';
+import type { RunSummary } from './summary.ts';
 
 export interface PoolOptions {
   readonly first: number;

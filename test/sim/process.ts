@@ -1,6 +1,6 @@
-import type { Clock, Instant } from '../../src/base/clock.js';
-import type { SeededRandom } from '../harness/seeded-random.js';
-import type { World, WorldEvent } from './world.js';
+import type { Clock, Instant } from '../../src/base/clock.ts';
+import type { SeededRandom } from '../harness/seeded-random.ts';
+import type { World, WorldEvent } from './world.ts';
 
 /**
  * The shortest delay of a timer that is set for more than 0 ms. Real timers take at least a millisecond, and simulated

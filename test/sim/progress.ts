@@ -1,5 +1,5 @@
 import { appendFileSync, existsSync, readFileSync, truncateSync } from 'node:fs';
-import type { RunSummary } from './summary.js';
+import type { RunSummary } from './summary.ts';
 
 /** A seed that has passed, and the CPU time that the process has used since the entry before it. */
 export interface Entry {

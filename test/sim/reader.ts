@@ -1,10 +1,10 @@
-import { sleep } from '../../src/base/clock.js';
-import { SeqError } from '../../src/base/errors.js';
-import type { Counter, StableRange } from '../../src/client/client.js';
-import type { App } from './app-host.js';
-import { counterAt } from './counter-id.js';
-import type { ReaderStyle } from './options.js';
-import type { Cursor } from './reading-check.js';
+import { sleep } from '../../src/base/clock.ts';
+import { SeqError } from '../../src/base/errors.ts';
+import type { Counter, StableRange } from '../../src/client/client.ts';
+import type { App } from './app-host.ts';
+import { counterAt } from './counter-id.ts';
+import type { ReaderStyle } from './options.ts';
+import type { Cursor } from './reading-check.ts';
 
 /** The longest pause between two polls, and the pause after an error. */
 const POLL_MS = 1_000;

@@ -1,4 +1,4 @@
-import { type CounterId, showCounter } from './counter-id.js';
+import { type CounterId, showCounter } from './counter-id.ts';
 
 /** A number that a writer holds. Times are in simulated time, not on the writer's clock. */
 export interface HeldNumber {

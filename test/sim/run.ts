@@ -1,19 +1,19 @@
-import { InvariantError } from '../../src/base/assert.js';
-import { totalSectionCountOf } from '../../src/model/keys.js';
-import { stableAfterMsOf } from '../../src/model/stable.js';
-import { checkHistory, showViolations } from '../../src/verify/check-history.js';
-import type { AnyOperation } from '../../src/verify/history.js';
-import { SimCluster } from './cluster.js';
-import { type CounterId, KEYS, keySlotsOf, showCounter } from './counter-id.js';
-import type { Fault } from './fault-kinds.js';
-import { FaultInjector } from './faults.js';
-import { MistakeRun } from './mistakes/run.js';
-import { OnlineCheck } from './online-check.js';
-import type { SimOptions } from './options.js';
-import { Oracles, type Violation, type ViolationKind } from './oracles.js';
-import { drawSchedule } from './schedule.js';
-import { SlowSpell } from './slow-spell.js';
-import { TimeStandsStill } from './world.js';
+import { InvariantError } from '../../src/base/assert.ts';
+import { totalSectionCountOf } from '../../src/model/keys.ts';
+import { stableAfterMsOf } from '../../src/model/stable.ts';
+import { checkHistory, showViolations } from '../../src/verify/check-history.ts';
+import type { AnyOperation } from '../../src/verify/history.ts';
+import { SimCluster } from './cluster.ts';
+import { type CounterId, KEYS, keySlotsOf, showCounter } from './counter-id.ts';
+import type { Fault } from './fault-kinds.ts';
+import { FaultInjector } from './faults.ts';
+import { MistakeRun } from './mistakes/run.ts';
+import { OnlineCheck } from './online-check.ts';
+import type { SimOptions } from './options.ts';
+import { Oracles, type Violation, type ViolationKind } from './oracles.ts';
+import { drawSchedule } from './schedule.ts';
+import { SlowSpell } from './slow-spell.ts';
+import { TimeStandsStill } from './world.ts';
 
 /**
  * How long a cluster without faults gets to serve every counter, at the start and after healing, before it counts as

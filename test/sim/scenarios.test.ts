@@ -1,15 +1,15 @@
 import { expect } from 'chai';
-import { stableAfterMsOf } from '../../src/model/stable.js';
-import { checkHistory } from '../../src/verify/check-history.js';
-import type { AnyOperation } from '../../src/verify/history.js';
-import { violation } from '../harness/violation.js';
-import { showEarly } from './early-reader.js';
-import { type Fault, type FaultKind, MOVE_FAULTS } from './fault-kinds.js';
-import { OnlineCheck } from './online-check.js';
-import { drawOptions, type SimOptions, type SyncOptions } from './options.js';
-import { clusterOf, ORDINARY } from './ordinary.js';
-import { type SimResult, simulate } from './run.js';
-import type { StoreHost } from './store-host.js';
+import { stableAfterMsOf } from '../../src/model/stable.ts';
+import { checkHistory } from '../../src/verify/check-history.ts';
+import type { AnyOperation } from '../../src/verify/history.ts';
+import { violation } from '../harness/violation.ts';
+import { showEarly } from './early-reader.ts';
+import { type Fault, type FaultKind, MOVE_FAULTS } from './fault-kinds.ts';
+import { OnlineCheck } from './online-check.ts';
+import { drawOptions, type SimOptions, type SyncOptions } from './options.ts';
+import { clusterOf, ORDINARY } from './ordinary.ts';
+import { type SimResult, simulate } from './run.ts';
+import type { StoreHost } from './store-host.ts';
 
 const SYNC: SyncOptions = {
   writeTimeoutMs: 2_000,

@@ -1,6 +1,6 @@
-import { SeededRandom } from '../harness/seeded-random.js';
-import { type Fault, MISTAKES } from './fault-kinds.js';
-import type { SimOptions } from './options.js';
+import { SeededRandom } from '../harness/seeded-random.ts';
+import { type Fault, MISTAKES } from './fault-kinds.ts';
+import type { SimOptions } from './options.ts';
 
 /** The mean time between two faults of writers and readers. */
 const APP_FAULT_EVERY_MS = 6_000;

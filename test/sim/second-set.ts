@@ -1,7 +1,7 @@
-import type { SetEntry } from '../../src/model/sets.js';
-import type { AllocHost } from './alloc-host.js';
-import type { SimCluster } from './cluster.js';
-import { CLUSTER_ID, type StoreHost } from './store-host.js';
+import type { SetEntry } from '../../src/model/sets.ts';
+import type { AllocHost } from './alloc-host.ts';
+import type { SimCluster } from './cluster.ts';
+import { CLUSTER_ID, type StoreHost } from './store-host.ts';
 
 const SECOND_CLUSTER_ID = '5e95eed0000000000000000000000003';
 /** The only uid of the second set, far above those of the home set. */

@@ -1,11 +1,11 @@
-import type { SectionAllocator } from '../../src/alloc/counters/section-allocator.js';
-import type { AllocEvent } from '../../src/alloc/events.js';
-import { toSectionId } from '../../src/model/ids.js';
-import type { SeededRandom } from '../harness/seeded-random.js';
-import type { AllocHost } from './alloc-host.js';
-import type { SimCluster } from './cluster.js';
-import { FALSE_FLOOR } from './client-host.js';
-import type { OperatorFaults } from './operator-faults.js';
+import type { SectionAllocator } from '../../src/alloc/counters/section-allocator.ts';
+import type { AllocEvent } from '../../src/alloc/events.ts';
+import { toSectionId } from '../../src/model/ids.ts';
+import type { SeededRandom } from '../harness/seeded-random.ts';
+import type { AllocHost } from './alloc-host.ts';
+import type { SimCluster } from './cluster.ts';
+import { FALSE_FLOOR } from './client-host.ts';
+import type { OperatorFaults } from './operator-faults.ts';
 
 const LEVEL_EVERY_MS = 50;
 const LEVEL_ROUNDS = 20;

@@ -1,6 +1,6 @@
-import type { Fault } from './fault-kinds.js';
-import type { SimOptions } from './options.js';
-import { simulate } from './run.js';
+import type { Fault } from './fault-kinds.ts';
+import type { SimOptions } from './options.ts';
+import { simulate } from './run.ts';
 
 /** The largest number of simulations that shrinking may run. */
 const RUNS_MAX = 150;

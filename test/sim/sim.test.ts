@@ -1,14 +1,14 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { projectRoot } from '../harness/project-root.js';
-import { violation } from '../harness/violation.js';
-import type { Fault } from './fault-kinds.js';
-import { drawOptions, type SimOptions } from './options.js';
-import { runSeeds } from './pool.js';
-import { simulate } from './run.js';
-import { shrink } from './shrink.js';
-import type { RunSummary } from './summary.js';
+import { projectRoot } from '../harness/project-root.ts';
+import { violation } from '../harness/violation.ts';
+import type { Fault } from './fault-kinds.ts';
+import { drawOptions, type SimOptions } from './options.ts';
+import { runSeeds } from './pool.ts';
+import { simulate } from './run.ts';
+import { shrink } from './shrink.ts';
+import type { RunSummary } from './summary.ts';
 
 const SEEDS = 30;
 /** Clocks run up to 50 % fast or slow, while the leases allow for no drift and have no margin. */

@@ -1,5 +1,5 @@
-import { ALL_FAULTS, MISTAKES } from './fault-kinds.js';
-import { SLOW_DISKS, SLOW_INCIDENTS } from './options.js';
+import { ALL_FAULTS, MISTAKES } from './fault-kinds.ts';
+import { SLOW_DISKS, SLOW_INCIDENTS } from './options.ts';
 
 /**
  * The product events and injected faults that must occur in some runs. If one never occurs, the simulator does not

@@ -1,10 +1,10 @@
-import { sleep } from '../../src/base/clock.js';
-import { refusalOf, SeqError } from '../../src/base/errors.js';
-import type { SeqClient } from '../../src/client/client.js';
-import type { SimCluster } from './cluster.js';
-import type { SlowOptions } from './options.js';
-import { SimProcess } from './process.js';
-import type { StoreHost } from './store-host.js';
+import { sleep } from '../../src/base/clock.ts';
+import { refusalOf, SeqError } from '../../src/base/errors.ts';
+import type { SeqClient } from '../../src/client/client.ts';
+import type { SimCluster } from './cluster.ts';
+import type { SlowOptions } from './options.ts';
+import { SimProcess } from './process.ts';
+import type { StoreHost } from './store-host.ts';
 
 /** The limits that GUARANTEES.md states. */
 const RESUME_LIMIT_MS = 20_000;

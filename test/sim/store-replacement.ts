@@ -1,7 +1,7 @@
-import type { StoreNode } from '../../src/store/node.js';
-import type { SimCluster } from './cluster.js';
-import type { DiskFaults } from './disk-faults.js';
-import type { StoreHost } from './store-host.js';
+import type { StoreNode } from '../../src/store/node.ts';
+import type { SimCluster } from './cluster.ts';
+import type { DiskFaults } from './disk-faults.ts';
+import type { StoreHost } from './store-host.ts';
 
 const STEP_EVERY_MS = 300;
 /** No disk is damaged for this long after a step, because a removal may still be undecided. */

@@ -1,8 +1,8 @@
 import { EventEmitter } from 'node:events';
 import { type Metadata, type MethodDefinition, type ServiceError, status } from '@grpc/grpc-js';
-import type { WatchCountersResponse } from '../../src/rpc/gen/seqsvr/v1/seq.js';
-import { UnheardFrames } from './unheard-frames.js';
-import { encode, type Ends, hostOf, type SimChannel, type SimServer, statusError, type StreamHandler } from './wire.js';
+import type { WatchCountersResponse } from '../../src/rpc/gen/seqsvr/v1/seq.ts';
+import { UnheardFrames } from './unheard-frames.ts';
+import { encode, type Ends, hostOf, type SimChannel, type SimServer, statusError, type StreamHandler } from './wire.ts';
 
 /** Keepalive detects a broken stream after its link has been cut for this long. */
 const KEEPALIVE_MS = 15_000;

@@ -1,7 +1,7 @@
-import type { Fault } from './fault-kinds.js';
-import type { SimOptions } from './options.js';
-import type { Violation } from './oracles.js';
-import type { SimResult } from './run.js';
+import type { Fault } from './fault-kinds.ts';
+import type { SimOptions } from './options.ts';
+import type { Violation } from './oracles.ts';
+import type { SimResult } from './run.ts';
 
 /** The part of a run's result that is needed for statistics and for reporting a failure. */
 export interface RunSummary {

@@ -1,5 +1,5 @@
-import type { RunSummary } from './summary.js';
-import { SITUATIONS } from './situations.js';
+import type { RunSummary } from './summary.ts';
+import { SITUATIONS } from './situations.ts';
 
 /** Adds up the results of many runs. */
 export class Tally {

@@ -1,4 +1,4 @@
-import { decodeOpsFrame, decodeOpsReply, OP_KIND, type OpsFrame } from '../../src/rpc/codec/exchange.js';
+import { decodeOpsFrame, decodeOpsReply, OP_KIND, type OpsFrame } from '../../src/rpc/codec/exchange.ts';
 
 /** An operation that asked for numbers. */
 export interface UnheardOp {

@@ -1,16 +1,16 @@
 import { Metadata, type MethodDefinition, type ServiceError, status } from '@grpc/grpc-js';
-import { sleep } from '../../src/base/clock.js';
-import { PROBE_TIMEOUT_MS } from '../../src/rpc/client/tcp-probe.js';
-import { SeqError } from '../../src/base/errors.js';
-import type { ChannelCallOptions, Channel } from '../../src/rpc/client/channel.js';
-import type { WatchCountersResponse } from '../../src/rpc/gen/seqsvr/v1/seq.js';
-import { type CallTarget, setTarget } from '../../src/rpc/misdirected.js';
-import type { RpcServer, ServeOptions } from '../../src/rpc/server/server.js';
-import { errorFromWire } from '../../src/rpc/status.js';
-import type { Transport } from '../../src/rpc/transport.js';
-import type { SimNet } from './net.js';
-import type { SimProcess } from './process.js';
-import { openStream } from './stream.js';
+import { sleep } from '../../src/base/clock.ts';
+import { PROBE_TIMEOUT_MS } from '../../src/rpc/client/tcp-probe.ts';
+import { SeqError } from '../../src/base/errors.ts';
+import type { ChannelCallOptions, Channel } from '../../src/rpc/client/channel.ts';
+import type { WatchCountersResponse } from '../../src/rpc/gen/seqsvr/v1/seq.ts';
+import { type CallTarget, setTarget } from '../../src/rpc/misdirected.ts';
+import type { RpcServer, ServeOptions } from '../../src/rpc/server/server.ts';
+import { errorFromWire } from '../../src/rpc/status.ts';
+import type { Transport } from '../../src/rpc/transport.ts';
+import type { SimNet } from './net.ts';
+import type { SimProcess } from './process.ts';
+import { openStream } from './stream.ts';
 
 /** An unknown protobuf field that an upgraded process appends to its messages. Receivers must ignore it. */
 const FIELD_OF_LATER = Buffer.from([0xfa, 0x7d, 0x03, 0x6e, 0x65, 0x77]);

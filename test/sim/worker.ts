@@ -1,7 +1,7 @@
 import { parentPort, workerData } from 'node:worker_threads';
-import { type Mode, MODES } from './options.js';
-import { simulate } from './run.js';
-import { summaryOf } from './summary.js';
+import { type Mode, MODES } from './options.ts';
+import { simulate } from './run.ts';
+import { summaryOf } from './summary.ts';
 
 /** One in this many seeds is run twice, to check that the simulation is deterministic. */
 export const TWICE_EVERY_SEEDS = 100;

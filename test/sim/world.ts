@@ -1,4 +1,4 @@
-import { SeededRandom } from '../harness/seeded-random.js';
+import { SeededRandom } from '../harness/seeded-random.ts';
 
 /** An event that is scheduled for a moment of simulated time. */
 export interface WorldEvent {

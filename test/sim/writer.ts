@@ -1,13 +1,13 @@
-import { sleep } from '../../src/base/clock.js';
-import { SeqError } from '../../src/base/errors.js';
-import { type Counter, RolledBack, type SeqClient } from '../../src/client/client.js';
-import { reserveWithId, settleTicket } from '../../src/gateway/redis/record-commands.js';
-import { parseUid } from '../../src/model/ids.js';
-import { longestMs } from '../../src/model/lease.js';
-import type { App } from './app-host.js';
-import { counterAt, type CounterId, showCounter } from './counter-id.js';
-import type { SyncOptions } from './options.js';
-import type { HeldNumber } from './reading-check.js';
+import { sleep } from '../../src/base/clock.ts';
+import { SeqError } from '../../src/base/errors.ts';
+import { type Counter, RolledBack, type SeqClient } from '../../src/client/client.ts';
+import { reserveWithId, settleTicket } from '../../src/gateway/redis/record-commands.ts';
+import { parseUid } from '../../src/model/ids.ts';
+import { longestMs } from '../../src/model/lease.ts';
+import type { App } from './app-host.ts';
+import { counterAt, type CounterId, showCounter } from './counter-id.ts';
+import type { SyncOptions } from './options.ts';
+import type { HeldNumber } from './reading-check.ts';
 
 /** The longest ordinary insert. */
 const INSERT_MS = 30;

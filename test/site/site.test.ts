@@ -7,11 +7,11 @@ import { extname, join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { expect } from 'chai';
 import type { Browser, Page } from 'playwright-core';
-import { launchChromium } from '../harness/processes/chromium.js';
-import { run } from '../harness/processes/run.js';
-import { projectRoot } from '../harness/project-root.js';
-import { skip } from '../harness/skip.js';
-import { eventually } from '../harness/until.js';
+import { launchChromium } from '../harness/processes/chromium.ts';
+import { run } from '../harness/processes/run.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { skip } from '../harness/skip.ts';
+import { eventually } from '../harness/until.ts';
 
 const SITE = join(projectRoot, 'dist', 'site');
 const SCREENSHOTS = join(projectRoot, 'dist', 'site-screenshots');

@@ -1,7 +1,7 @@
 import { existsSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { type Findings, findingsOf, type Result, verdictOf } from './result.js';
-import type { Job } from './stage.js';
+import { type Findings, findingsOf, type Result, verdictOf } from './result.ts';
+import type { Job } from './stage.ts';
 
 /** What an attempt counts as if it was interrupted after one of its tests had failed. */
 const CUT_SHORT: Result = { passed: 0, failed: 1, skipped: 0, seconds: 0, cpuSeconds: 0 };

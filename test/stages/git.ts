@@ -1,5 +1,5 @@
 import { spawnSync } from 'node:child_process';
-import { projectRoot } from '../harness/project-root.js';
+import { projectRoot } from '../harness/project-root.ts';
 
 /** Returns the output of a Git command in this clone, or `undefined` if it fails, which is how Git answers "no". */
 export function git(...args: readonly string[]): string | undefined {

@@ -2,12 +2,12 @@ import { spawn } from 'node:child_process';
 import { closeSync, openSync, readFileSync, writeFileSync } from 'node:fs';
 import { constants, setPriority } from 'node:os';
 import { join } from 'node:path';
-import { familyCpuSecondsOf } from '../harness/processes/process-figures.js';
-import { hasTool } from '../harness/processes/tools.js';
-import { projectRoot } from '../harness/project-root.js';
-import { countsOf, type Result } from './result.js';
-import type { JobOptions, Task } from './runner.js';
-import { builtFilesOf } from './test-files.js';
+import { familyCpuSecondsOf } from '../harness/processes/process-figures.ts';
+import { hasTool } from '../harness/processes/tools.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { countsOf, type Result } from './result.ts';
+import type { JobOptions, Task } from './runner.ts';
+import { builtFilesOf } from './test-files.ts';
 
 /** A job counts as hung after this many times its estimate, but never before the minimum. */
 const LIMIT_FACTOR = 6;

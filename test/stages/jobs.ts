@@ -1,6 +1,6 @@
 // Builds the kinds of job that both the release and the soak have.
-import { isAtLeast, PREVIOUS_RELEASE, type Release } from '../harness/releases/released.js';
-import { type FileJob, files, type Job, script, type ScriptJob } from './stage.js';
+import { isAtLeast, PREVIOUS_RELEASE, type Release } from '../harness/releases/released.ts';
+import { type FileJob, files, type Job, script, type ScriptJob } from './stage.ts';
 
 /** The minutes of a job, and the cores that it uses. */
 type Cost = readonly [minutes: number, cores: number];

@@ -3,10 +3,10 @@ import { cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symli
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { expect } from 'chai';
-import { need } from '../harness/processes/tools.js';
-import { projectRoot } from '../harness/project-root.js';
-import { violation, VIOLATION_MARKER } from '../harness/violation.js';
-import { script } from './stage.js';
+import { need } from '../harness/processes/tools.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { violation, VIOLATION_MARKER } from '../harness/violation.ts';
+import { script } from './stage.ts';
 
 /** A Git hook's variables would point these tests at the real clone. */
 const ENV = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('GIT_')));

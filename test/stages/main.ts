@@ -1,16 +1,16 @@
 import { spawnSync } from 'node:child_process';
 import { delimiter, join } from 'node:path';
-import { projectRoot } from '../harness/project-root.js';
-import { mochaCommandOf } from './job-process.js';
-import { release, RELEASE_USAGE } from './release.js';
-import { statusOf } from './report.js';
-import { runStages } from './runner.js';
-import { EXIT, exitCodeOf, removeLogs, report, runnerOf, violationNotes } from './session.js';
-import { soak, SOAK_USAGE } from './soak.js';
-import { jobsOf, type Stage } from './stage.js';
-import { PLANS } from './table.js';
-import { builtFilesOf } from './test-files.js';
-import { UsageError } from './usage.js';
+import { projectRoot } from '../harness/project-root.ts';
+import { mochaCommandOf } from './job-process.ts';
+import { release, RELEASE_USAGE } from './release.ts';
+import { statusOf } from './report.ts';
+import { runStages } from './runner.ts';
+import { EXIT, exitCodeOf, removeLogs, report, runnerOf, violationNotes } from './session.ts';
+import { soak, SOAK_USAGE } from './soak.ts';
+import { jobsOf, type Stage } from './stage.ts';
+import { PLANS } from './table.ts';
+import { builtFilesOf } from './test-files.ts';
+import { UsageError } from './usage.ts';
 
 // `.ci/install` puts Helm, kubectl, a control plane and actionlint there.
 const toolFolders = ['kubernetes-clients-1.34', 'kubernetes-1.34', 'actionlint'].map((name) =>

@@ -1,4 +1,4 @@
-import { NEWEST_RELEASE, type Release, RELEASES } from '../harness/releases/released.js';
+import { NEWEST_RELEASE, type Release, RELEASES } from '../harness/releases/released.ts';
 import {
   clientsJob,
   compatJobs,
@@ -10,8 +10,8 @@ import {
   shards,
   timed,
   waiting,
-} from './jobs.js';
-import { files, type Job, script, type Stage } from './stage.js';
+} from './jobs.ts';
+import { files, type Job, script, type Stage } from './stage.ts';
 
 /** Each of these releases was the first to write some version of a format. */
 const FORMAT_RELEASES = ['0.1.0', '0.2.0', '0.3.0'];

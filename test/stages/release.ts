@@ -1,16 +1,16 @@
 import { createHash, randomInt } from 'node:crypto';
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
-import { projectRoot } from '../harness/project-root.js';
-import { RELEASES } from '../harness/releases/released.js';
-import { isPass } from './attempts.js';
-import { git } from './git.js';
-import { listOf, type Status, statusOf } from './report.js';
-import { freshSeed, type Runner, runStages } from './runner.js';
-import { EXIT, exitCodeOf, report, runnerOf } from './session.js';
-import { filterJobs, jobsOf, type Stage } from './stage.js';
-import { PLANS } from './table.js';
-import { choose, FLAG, parseCommand, TEXT, UsageError } from './usage.js';
+import { projectRoot } from '../harness/project-root.ts';
+import { RELEASES } from '../harness/releases/released.ts';
+import { isPass } from './attempts.ts';
+import { git } from './git.ts';
+import { listOf, type Status, statusOf } from './report.ts';
+import { freshSeed, type Runner, runStages } from './runner.ts';
+import { EXIT, exitCodeOf, report, runnerOf } from './session.ts';
+import { filterJobs, jobsOf, type Stage } from './stage.ts';
+import { PLANS } from './table.ts';
+import { choose, FLAG, parseCommand, TEXT, UsageError } from './usage.ts';
 
 /** A release is one pass of its jobs on the same contents of these paths. */
 const CODE_PATHS = ['src', 'clients', 'deploy', 'package-lock.json', ':(exclude,glob)**/*.md'];

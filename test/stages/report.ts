@@ -1,9 +1,9 @@
 import { existsSync, readFileSync } from 'node:fs';
-import type { Counts } from '../harness/counts.js';
-import { type Attempt, type Attempts, isFailure } from './attempts.js';
-import { outcomeOf, sumOf, type Verdict, verdictOf } from './result.js';
-import { WAITING_LOAD_MAX } from './runner.js';
-import { type Job, jobsOf, type Stage } from './stage.js';
+import type { Counts } from '../harness/counts.ts';
+import { type Attempt, type Attempts, isFailure } from './attempts.ts';
+import { outcomeOf, sumOf, type Verdict, verdictOf } from './result.ts';
+import { WAITING_LOAD_MAX } from './runner.ts';
+import { type Job, jobsOf, type Stage } from './stage.ts';
 
 const SLOWEST_FILES_SHOWN = 10;
 const FINDINGS_SHOWN = 10;

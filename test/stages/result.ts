@@ -1,6 +1,6 @@
-import type { Counts, Finding } from '../harness/counts.js';
-import { projectRoot } from '../harness/project-root.js';
-import { VIOLATION_MARKER } from '../harness/violation.js';
+import type { Counts, Finding } from '../harness/counts.ts';
+import { projectRoot } from '../harness/project-root.ts';
+import { VIOLATION_MARKER } from '../harness/violation.ts';
 
 /** The line with which every suite ends. A suite that cannot run at all may print `skipped: REASON` instead. */
 const CLOSING_LINE = /^(\d+) passed, (\d+) failed(?:, (\d+) skipped)?/gm;

@@ -1,7 +1,7 @@
-import { closingLineOf } from '../harness/counts.js';
-import { type Attempt, type Attempts, isFailure, isPass } from './attempts.js';
-import { outcomeOf, type Result } from './result.js';
-import { type Job, jobsOf, type Stage } from './stage.js';
+import { closingLineOf } from '../harness/counts.ts';
+import { type Attempt, type Attempts, isFailure, isPass } from './attempts.ts';
+import { outcomeOf, type Result } from './result.ts';
+import { type Job, jobsOf, type Stage } from './stage.ts';
 
 /**
  * The sum of the waiting jobs' `cores` for each core of the machine. Far above it, starved nodes lose their leases.

@@ -1,13 +1,13 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { availableParallelism, tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { closingLineOf } from '../harness/counts.js';
-import { Attempts, isFailure } from './attempts.js';
-import { runJobProcess } from './job-process.js';
-import { failureOf, notesOf, slowestFilesOf, type Status, tableOf } from './report.js';
-import { sumOf } from './result.js';
-import type { Runner } from './runner.js';
-import { openViolations, saveViolation } from './violations.js';
+import { closingLineOf } from '../harness/counts.ts';
+import { Attempts, isFailure } from './attempts.ts';
+import { runJobProcess } from './job-process.ts';
+import { failureOf, notesOf, slowestFilesOf, type Status, tableOf } from './report.ts';
+import { sumOf } from './result.ts';
+import type { Runner } from './runner.ts';
+import { openViolations, saveViolation } from './violations.ts';
 
 export const EXIT = { passed: 0, failed: 1, usage: 2, incomplete: 3, interrupted: 130 } as const;
 

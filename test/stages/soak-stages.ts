@@ -1,7 +1,7 @@
-import { RELEASES } from '../harness/releases/released.js';
-import { clientsJob, compatJobs, guardsJob, JEPSEN_SEED, liveJob, shards, simulation, timed, waiting } from './jobs.js';
-import { RELEASE } from './release-stages.js';
-import { files, filterJobs, jobsOf, script, type Stage } from './stage.js';
+import { RELEASES } from '../harness/releases/released.ts';
+import { clientsJob, compatJobs, guardsJob, JEPSEN_SEED, liveJob, shards, simulation, timed, waiting } from './jobs.ts';
+import { RELEASE } from './release-stages.ts';
+import { files, filterJobs, jobsOf, script, type Stage } from './stage.ts';
 
 const DOCKER_FILES = [
   '.dockerignore',

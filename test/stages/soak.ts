@@ -1,10 +1,10 @@
 import { randomInt } from 'node:crypto';
-import { listOf, statusOf } from './report.js';
-import { runRandomly, runStages } from './runner.js';
-import { EXIT, exitCodeOf, removeLogs, report, runnerOf } from './session.js';
-import { filterJobs, jobsOf } from './stage.js';
-import { PLANS, STAGES } from './table.js';
-import { choose, FLAG, parseCommand, TEXT, UsageError } from './usage.js';
+import { listOf, statusOf } from './report.ts';
+import { runRandomly, runStages } from './runner.ts';
+import { EXIT, exitCodeOf, removeLogs, report, runnerOf } from './session.ts';
+import { filterJobs, jobsOf } from './stage.ts';
+import { PLANS, STAGES } from './table.ts';
+import { choose, FLAG, parseCommand, TEXT, UsageError } from './usage.ts';
 
 export const SOAK_USAGE = `npm run soak -- [NAME...] [--minutes N | --seed S] [--list]
 

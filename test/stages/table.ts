@@ -1,6 +1,6 @@
-import { RELEASE } from './release-stages.js';
-import { SOAK } from './soak-stages.js';
-import { files, filterJobs, script, type Stage } from './stage.js';
+import { RELEASE } from './release-stages.ts';
+import { SOAK } from './soak-stages.ts';
+import { files, filterJobs, script, type Stage } from './stage.ts';
 
 const SUITES_WITH_UNITS = ['compat', 'conformance', 'linearizability', 'security', 'sim'];
 

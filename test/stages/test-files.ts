@@ -1,8 +1,8 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { projectRoot } from '../harness/project-root.js';
-import { isAt, type Job, jobOf } from './stage.js';
-import { STAGES } from './table.js';
+import { projectRoot } from '../harness/project-root.ts';
+import { isAt, type Job, jobOf } from './stage.ts';
+import { STAGES } from './table.ts';
 
 const FOLDER = join(projectRoot, 'test');
 export const TEST_FILE = /\.(?:test|compat|suite|kube|long)\.ts$/;

@@ -1,6 +1,6 @@
 import { parseArgs, type ParseArgsConfig } from 'node:util';
-import { messageOf } from '../../src/base/errors.js';
-import { filterJobs, jobsOf, type Stage } from './stage.js';
+import { messageOf } from '../../src/base/errors.ts';
+import { filterJobs, jobsOf, type Stage } from './stage.ts';
 
 /** The command line is invalid, or asks for something that this clone does not allow. */
 export class UsageError extends Error {}

@@ -1,10 +1,10 @@
 import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { projectRoot } from '../harness/project-root.js';
-import { VIOLATION_MARKER } from '../harness/violation.js';
-import { type Attempt, fileNameOf } from './attempts.js';
-import { git } from './git.js';
-import { repeatCommandOf } from './report.js';
+import { projectRoot } from '../harness/project-root.ts';
+import { VIOLATION_MARKER } from '../harness/violation.ts';
+import { type Attempt, fileNameOf } from './attempts.ts';
+import { git } from './git.ts';
+import { repeatCommandOf } from './report.ts';
 
 const FOLDER = 'test/violations';
 /** How much of the log is kept on each side of the violation. */

@@ -1,7 +1,7 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { expect } from 'chai';
-import { pathsBelow } from '../harness/platform.js';
-import { COMMANDS } from '../harness/interfaces/commands.js';
+import { pathsBelow } from '../harness/platform.ts';
+import { COMMANDS } from '../harness/interfaces/commands.ts';
 
 const PAGES = [
   ...readdirSync('.'),
@@ -82,7 +82,7 @@ async function helpOf(path: readonly string[]): Promise<string> {
   const realLog = console.log;
   console.log = (text: string) => void (help += `${text}\n`);
   try {
-    const { runProgram } = await import('../../src/cli/program.js');
+    const { runProgram } = await import('../../src/cli/program.ts');
     const talk = (line: string): void => void (help += `${line}\n`);
     await runProgram([...path, '--help'], { name: 'seqctl', output: { out: (text) => void (help += text), talk } });
     return help;

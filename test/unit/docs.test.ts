@@ -2,9 +2,9 @@ import { execFileSync } from 'node:child_process';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path/posix';
 import { expect } from 'chai';
-import { EXCERPT } from '../harness/blocks.js';
-import { hasCommit, PREVIOUS_RELEASE } from '../harness/releases/released.js';
-import { skip } from '../harness/skip.js';
+import { EXCERPT } from '../harness/blocks.ts';
+import { hasCommit, PREVIOUS_RELEASE } from '../harness/releases/released.ts';
+import { skip } from '../harness/skip.ts';
 
 /** `alloc/node.ts:tryNext`: a file below src and a name in it. */
 const PLACE = /`((?:[\w-]+\/)+[\w-]+\.ts):(\w+)`/g;

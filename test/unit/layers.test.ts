@@ -1,15 +1,15 @@
 import { readFileSync } from 'node:fs';
 import { join, posix } from 'node:path';
 import { expect } from 'chai';
-import { pathsBelow } from '../harness/platform.js';
-import { projectRoot } from '../harness/project-root.js';
+import { pathsBelow } from '../harness/platform.ts';
+import { projectRoot } from '../harness/project-root.ts';
 
 /** Which folder of src may import which, its own aside. ARCHITECTURE.md draws the same picture. */
 const MAY_IMPORT: Readonly<Record<string, RegExp>> = {
   base: /^$/,
   model: /^base\//,
   raft: /^base\//,
-  rpc: /^(base|model)\/|^raft\/(types|messages?)\.js$/,
+  rpc: /^(base|model)\/|^raft\/(types|messages?)\.ts$/,
   store: /^(base|model|raft|rpc)\//,
   arbiter: /^(base|model)\//,
   service: /^(base|model|rpc)\//,
@@ -84,13 +84,13 @@ describe('the layering of src', () => {
   it('has no import cycle, including type imports', () => {
     const edges = imports
       .filter(({ target }) => target.startsWith('.'))
-      .map(({ path, target }) => ({ from: path, to: posix.join(posix.dirname(path), target).replace(/\.js$/, '.ts') }));
+      .map(({ path, target }) => ({ from: path, to: posix.join(posix.dirname(path), target) }));
     expect(inCircles(edges)).to.deep.equal([]);
     expect(inCircles([...edges, { from: 'base/assert.ts', to: 'client/client.ts' }])).to.not.deep.equal([]);
   });
 
   it('has no import cycle between the folders of cli', () => {
-    const folderOf = (path: string): string => path.split('/', 2).join('/').replace(/\.js$/, '.ts');
+    const folderOf = (path: string): string => path.split('/', 2).join('/');
     const edges = imports
       .filter(({ path, target }) => path.startsWith('cli/') && target.startsWith('.'))
       .map(({ path, target }) => ({ from: folderOf(path), to: folderOf(posix.join(posix.dirname(path), target)) }))

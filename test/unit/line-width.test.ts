@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { projectRoot } from '../harness/project-root.js';
+import { projectRoot } from '../harness/project-root.ts';
 
 const COLUMNS_MAX = 120;
 const FOLDERS = ['.ci', 'bin', 'deploy', 'examples', 'scripts', 'src', 'test', 'tools'];

@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { expect } from 'chai';
-import { pathsBelow } from '../harness/platform.js';
+import { pathsBelow } from '../harness/platform.ts';
 
 /** The manifests that must state the version, each with its syntax. */
 const MANIFESTS: readonly { readonly file: string; readonly pattern: RegExp }[] = [

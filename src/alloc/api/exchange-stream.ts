@@ -1,24 +1,24 @@
-import type { Clock, Instant } from '../../base/clock.js';
-import { type ErrorCode, refusalOf, SeqError } from '../../base/errors.js';
-import type { DurationCounts } from '../../base/histogram.js';
-import type { FairQueue } from '../../base/scheduler.js';
-import { type Span, Tracing } from '../../base/tracing.js';
-import type { UnderWay } from '../../base/under-way.js';
-import { costOf } from '../../model/operation.js';
-import { isNewer, NO_VERSION, type Version } from '../../model/version.js';
-import { sourceOfCall } from '../../rpc/auth/authenticator.js';
-import { exchangeCall, type OpsFrame, type OpsServerStream } from '../../rpc/codec/exchange.js';
-import { OPS_TIMEOUT_DEFAULT_MS, OPS_TIMEOUT_MAX_MS } from '../../rpc/limits.js';
-import { type MessageStream, serverMessages } from '../../rpc/message-stream.js';
-import type { Handlers } from '../../rpc/server/service.js';
-import type { CallSampler } from '../../service/call-sampler.js';
-import type { RoutingUpdate } from '../../service/codec.js';
-import { type AllocNode } from '../node.js';
-import type { Confirmed, WaitContext } from '../types.js';
-import type { FrameServer } from './frame.js';
-import type { Quota } from './limits.js';
-import { PendingOperations, roomOf, tooManyPending, type WaitingOp } from './pending-operations.js';
-import type { CallSource } from '../../base/caller.js';
+import type { Clock, Instant } from '../../base/clock.ts';
+import { type ErrorCode, refusalOf, SeqError } from '../../base/errors.ts';
+import type { DurationCounts } from '../../base/histogram.ts';
+import type { FairQueue } from '../../base/scheduler.ts';
+import { type Span, Tracing } from '../../base/tracing.ts';
+import type { UnderWay } from '../../base/under-way.ts';
+import { costOf } from '../../model/operation.ts';
+import { isNewer, NO_VERSION, type Version } from '../../model/version.ts';
+import { sourceOfCall } from '../../rpc/auth/authenticator.ts';
+import { exchangeCall, type OpsFrame, type OpsServerStream } from '../../rpc/codec/exchange.ts';
+import { OPS_TIMEOUT_DEFAULT_MS, OPS_TIMEOUT_MAX_MS } from '../../rpc/limits.ts';
+import { type MessageStream, serverMessages } from '../../rpc/message-stream.ts';
+import type { Handlers } from '../../rpc/server/service.ts';
+import type { CallSampler } from '../../service/call-sampler.ts';
+import type { RoutingUpdate } from '../../service/codec.ts';
+import { type AllocNode } from '../node.ts';
+import type { Confirmed, WaitContext } from '../types.ts';
+import type { FrameServer } from './frame.ts';
+import type { Quota } from './limits.ts';
+import { PendingOperations, roomOf, tooManyPending, type WaitingOp } from './pending-operations.ts';
+import type { CallSource } from '../../base/caller.ts';
 
 /**
  * Reading from a stream pauses while this many of its frames wait for a table or a confirmation. Operations that wait

@@ -1,14 +1,14 @@
-import { describeCaller } from '../../base/caller.js';
-import type { Instant } from '../../base/clock.js';
-import { publicNameOf } from '../../model/keys.js';
-import { DELAYS_KEPT_MS } from '../../model/stable.js';
-import { NO_VERSION } from '../../model/version.js';
-import type { ExplainCounterResponse, ExplainedReservation } from '../../rpc/gen/seqsvr/v1/inspect.js';
-import { locateName } from '../../service/codec.js';
-import type { ExplainRequest } from '../../service/inspect.js';
-import { splitClaim } from '../executor.js';
-import type { AllocNode } from '../node.js';
-import type { EndedReservation, KnownReservation } from '../readers/delay-log.js';
+import { describeCaller } from '../../base/caller.ts';
+import type { Instant } from '../../base/clock.ts';
+import { publicNameOf } from '../../model/keys.ts';
+import { DELAYS_KEPT_MS } from '../../model/stable.ts';
+import { NO_VERSION } from '../../model/version.ts';
+import type { ExplainCounterResponse, ExplainedReservation } from '../../rpc/gen/seqsvr/v1/inspect.ts';
+import { locateName } from '../../service/codec.ts';
+import type { ExplainRequest } from '../../service/inspect.ts';
+import { splitClaim } from '../executor.ts';
+import type { AllocNode } from '../node.ts';
+import type { EndedReservation, KnownReservation } from '../readers/delay-log.ts';
 
 /** Explains a counter with all names. Unless `isPastOnly`, it throws like AllocNode.explain(). */
 export function explainCounter(

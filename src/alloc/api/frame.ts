@@ -1,18 +1,18 @@
-import type { Instant } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import { type NumericGeometry, offsetIn, sectionCountOf, toNumericGeometry } from '../../model/geometry.js';
-import type { SectionId, Slot } from '../../model/ids.js';
-import { checkKeyBytes, keySlotOf, servedKeySlotsOf } from '../../model/keys.js';
-import { OP_KIND, type OpsFrame } from '../../rpc/codec/exchange.js';
-import { type TextColumn } from '../../rpc/codec/protobuf.js';
-import { OPS_PER_FRAME_MAX } from '../../rpc/limits.js';
-import { ReplyBuilder } from '../../service/reply-builder.js';
-import type { HotCounters } from '../counters/hot-counters.js';
-import type { AllocNode } from '../node.js';
-import type { CallOrigin, Confirmed } from '../types.js';
-import { operationAt } from '../../service/codec.js';
-import { FREE_COUNT_MAX } from './limits.js';
-import { PENDING_OPS_MAX, roomOf, SLOW_OPS_PER_TURN, SlowPath, type WaitingOp } from './pending-operations.js';
+import type { Instant } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import { type NumericGeometry, offsetIn, sectionCountOf, toNumericGeometry } from '../../model/geometry.ts';
+import type { SectionId, Slot } from '../../model/ids.ts';
+import { checkKeyBytes, keySlotOf, servedKeySlotsOf } from '../../model/keys.ts';
+import { OP_KIND, type OpsFrame } from '../../rpc/codec/exchange.ts';
+import { type TextColumn } from '../../rpc/codec/protobuf.ts';
+import { OPS_PER_FRAME_MAX } from '../../rpc/limits.ts';
+import { ReplyBuilder } from '../../service/reply-builder.ts';
+import type { HotCounters } from '../counters/hot-counters.ts';
+import type { AllocNode } from '../node.ts';
+import type { CallOrigin, Confirmed } from '../types.ts';
+import { operationAt } from '../../service/codec.ts';
+import { FREE_COUNT_MAX } from './limits.ts';
+import { PENDING_OPS_MAX, roomOf, SLOW_OPS_PER_TURN, SlowPath, type WaitingOp } from './pending-operations.ts';
 
 const TWO_32 = 2 ** 32;
 /** Stands for a missing floor. It is below every counter. */

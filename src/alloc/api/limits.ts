@@ -1,10 +1,10 @@
-import type { Clock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import { TokenBucket } from '../../base/token-bucket.js';
-import { type Seq, SEQ_MAX, type Slot } from '../../model/ids.js';
-import { type Cost, RANGE_COUNT_MAX } from '../../model/operation.js';
-import { ADVANCE_MAX, DEFAULT_ADVANCE_MAX } from '../counters/counters.js';
-import type { SectionAllocator } from '../counters/section-allocator.js';
+import type { Clock } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import { TokenBucket } from '../../base/token-bucket.ts';
+import { type Seq, SEQ_MAX, type Slot } from '../../model/ids.ts';
+import { type Cost, RANGE_COUNT_MAX } from '../../model/operation.ts';
+import { ADVANCE_MAX, DEFAULT_ADVANCE_MAX } from '../counters/counters.ts';
+import type { SectionAllocator } from '../counters/section-allocator.ts';
 
 /** Maximum number of tracked callers. Above it, the least recently seen caller is evicted and starts afresh. */
 export const CALLERS_MAX = 10_000;

@@ -1,19 +1,19 @@
-import { bytesOf } from '../../base/byte-text.js';
-import type { Clock, Instant } from '../../base/clock.js';
-import { refusalOf } from '../../base/errors.js';
-import { contains, sectionCountOf } from '../../model/geometry.js';
-import type { SectionId, Slot, Uid } from '../../model/ids.js';
-import { KEY_BYTES_MAX, keySlotOf, locateKey, servedKeySlotsOf } from '../../model/keys.js';
-import type { Operation, OperationOf, OperationType, Result, Results, StabilityResult } from '../../model/operation.js';
-import type { RoutingTable } from '../../model/routing.js';
-import { keySetOf } from '../../model/sets.js';
-import type { ExplainCounterResponse } from '../../rpc/gen/seqsvr/v1/inspect.js';
-import { type AllocNode } from '../node.js';
-import type { CallOrigin, CounterLocation, LocatedOperation } from '../types.js';
-import type { ExchangeStats } from './exchange-stream.js';
-import type { ExplainRequest } from '../../service/inspect.js';
-import { explainCounter } from './explanation.js';
-import { FREE_COUNT_MAX } from './limits.js';
+import { bytesOf } from '../../base/byte-text.ts';
+import type { Clock, Instant } from '../../base/clock.ts';
+import { refusalOf } from '../../base/errors.ts';
+import { contains, sectionCountOf } from '../../model/geometry.ts';
+import type { SectionId, Slot, Uid } from '../../model/ids.ts';
+import { KEY_BYTES_MAX, keySlotOf, locateKey, servedKeySlotsOf } from '../../model/keys.ts';
+import type { Operation, OperationOf, OperationType, Result, Results, StabilityResult } from '../../model/operation.ts';
+import type { RoutingTable } from '../../model/routing.ts';
+import { keySetOf } from '../../model/sets.ts';
+import type { ExplainCounterResponse } from '../../rpc/gen/seqsvr/v1/inspect.ts';
+import { type AllocNode } from '../node.ts';
+import type { CallOrigin, CounterLocation, LocatedOperation } from '../types.ts';
+import type { ExchangeStats } from './exchange-stream.ts';
+import type { ExplainRequest } from '../../service/inspect.ts';
+import { explainCounter } from './explanation.ts';
+import { FREE_COUNT_MAX } from './limits.ts';
 
 const TWO_32 = 2 ** 32;
 /** Below this high word, a section's default plus a 32-bit distance is a safe integer. */

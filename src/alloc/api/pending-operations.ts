@@ -1,11 +1,11 @@
-import type { Clock, Instant } from '../../base/clock.js';
-import { refusalOf, SeqError } from '../../base/errors.js';
-import type { FairQueue } from '../../base/scheduler.js';
-import type { SectionId } from '../../model/ids.js';
-import type { OperationOf, OperationType, Outcome } from '../../model/operation.js';
-import type { BatchItems } from '../../service/handlers.js';
-import { type AllocNode, cancelled } from '../node.js';
-import type { CallOrigin, Confirmed, CounterLocation, LocatedOperation, WaitContext } from '../types.js';
+import type { Clock, Instant } from '../../base/clock.ts';
+import { refusalOf, SeqError } from '../../base/errors.ts';
+import type { FairQueue } from '../../base/scheduler.ts';
+import type { SectionId } from '../../model/ids.ts';
+import type { OperationOf, OperationType, Outcome } from '../../model/operation.ts';
+import type { BatchItems } from '../../service/handlers.ts';
+import { type AllocNode, cancelled } from '../node.ts';
+import type { CallOrigin, Confirmed, CounterLocation, LocatedOperation, WaitContext } from '../types.ts';
 
 /** Maximum number of waiting operations over all frames. Further operations are rejected with a retry hint. */
 export const PENDING_OPS_MAX = 100_000;

@@ -1,14 +1,14 @@
-import type { Clock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import { DurationCounts } from '../../base/histogram.js';
-import { FairQueue } from '../../base/scheduler.js';
-import { sumUnderWay, type UnderWay } from '../../base/under-way.js';
-import type { ActiveAlarms } from '../../model/alarms.js';
-import { NEWEST_LEVEL } from '../../model/cluster-level.js';
-import { type Cost, costOf, type OperationType, RANGE_COUNT_MAX, type Result } from '../../model/operation.js';
-import { isSame, NO_VERSION, type Version } from '../../model/version.js';
-import { quotaKeyOf } from '../../rpc/auth/authenticator.js';
-import type { OpsServerStream } from '../../rpc/codec/exchange.js';
+import type { Clock } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import { DurationCounts } from '../../base/histogram.ts';
+import { FairQueue } from '../../base/scheduler.ts';
+import { sumUnderWay, type UnderWay } from '../../base/under-way.ts';
+import type { ActiveAlarms } from '../../model/alarms.ts';
+import { NEWEST_LEVEL } from '../../model/cluster-level.ts';
+import { type Cost, costOf, type OperationType, RANGE_COUNT_MAX, type Result } from '../../model/operation.ts';
+import { isSame, NO_VERSION, type Version } from '../../model/version.ts';
+import { quotaKeyOf } from '../../rpc/auth/authenticator.ts';
+import type { OpsServerStream } from '../../rpc/codec/exchange.ts';
 import {
   alarmsToWire,
   callerVersionFromWire,
@@ -16,8 +16,8 @@ import {
   setMapToWire,
   versionFromWire,
   versionToWire,
-} from '../../rpc/codec/model.js';
-import { withRoutingTable } from '../../rpc/codec/seq-service.js';
+} from '../../rpc/codec/model.ts';
+import { withRoutingTable } from '../../rpc/codec/seq-service.ts';
 import {
   AdminServiceService,
   type AllocStatus,
@@ -25,35 +25,35 @@ import {
   type DisarmAlarmsResponse,
   type GetStatusRequest,
   type GetStatusResponse,
-} from '../../rpc/gen/seqsvr/v1/admin.js';
-import type * as common from '../../rpc/gen/seqsvr/v1/common.js';
+} from '../../rpc/gen/seqsvr/v1/admin.ts';
+import type * as common from '../../rpc/gen/seqsvr/v1/common.ts';
 import {
   type GetRouteRequest,
   type GetRouteResponse,
   RouteServiceService,
   type WatchCountersRequest,
   type WatchCountersResponse,
-} from '../../rpc/gen/seqsvr/v1/seq.js';
-import { WATCHES_PER_GATEWAY_MAX } from '../../rpc/limits.js';
-import { type CallerEnd, LocalStream, type StreamEnd } from '../../rpc/local-stream.js';
-import type { Handlers, Service } from '../../rpc/server/service.js';
-import type { CallSampler } from '../../service/call-sampler.js';
-import { inspectService } from '../../service/inspect.js';
-import { andThen, type BatchItems, type SeqCall, type SeqServer, seqService } from '../../service/handlers.js';
-import { RequestBudget } from '../../service/request-budget.js';
-import type { SectionStats } from '../counters/section-stats.js';
-import { handoffService } from '../handoff/service.js';
-import { type AllocNode, starting } from '../node.js';
-import { routingUpdateFor } from '../routing-state.js';
-import type { AdvanceOrigin, Confirmed, CounterLocation, LocatedOperation, WaitContext } from '../types.js';
-import { locateName, NO_ROUTING_UPDATE, type RoutingUpdate } from '../../service/codec.js';
-import { type ExchangeStats, ExchangeStream } from './exchange-stream.js';
-import { FrameServer } from './frame.js';
-import type { Quota, Quotas } from './limits.js';
-import { LocalOwner } from './local.js';
-import { BATCH_UIDS_PER_TURN, serveBatch, serveBatchInTurns } from './pending-operations.js';
-import { WatchStream } from './watch.js';
-import { Watchers } from './watchers.js';
+} from '../../rpc/gen/seqsvr/v1/seq.ts';
+import { WATCHES_PER_GATEWAY_MAX } from '../../rpc/limits.ts';
+import { type CallerEnd, LocalStream, type StreamEnd } from '../../rpc/local-stream.ts';
+import type { Handlers, Service } from '../../rpc/server/service.ts';
+import type { CallSampler } from '../../service/call-sampler.ts';
+import { inspectService } from '../../service/inspect.ts';
+import { andThen, type BatchItems, type SeqCall, type SeqServer, seqService } from '../../service/handlers.ts';
+import { RequestBudget } from '../../service/request-budget.ts';
+import type { SectionStats } from '../counters/section-stats.ts';
+import { handoffService } from '../handoff/service.ts';
+import { type AllocNode, starting } from '../node.ts';
+import { routingUpdateFor } from '../routing-state.ts';
+import type { AdvanceOrigin, Confirmed, CounterLocation, LocatedOperation, WaitContext } from '../types.ts';
+import { locateName, NO_ROUTING_UPDATE, type RoutingUpdate } from '../../service/codec.ts';
+import { type ExchangeStats, ExchangeStream } from './exchange-stream.ts';
+import { FrameServer } from './frame.ts';
+import type { Quota, Quotas } from './limits.ts';
+import { LocalOwner } from './local.ts';
+import { BATCH_UIDS_PER_TURN, serveBatch, serveBatchInTurns } from './pending-operations.ts';
+import { WatchStream } from './watch.ts';
+import { Watchers } from './watchers.ts';
 
 /** This limit is documented in admin.proto. */
 const SECTIONS_SHOWN_MAX = 100;

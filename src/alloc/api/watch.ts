@@ -1,23 +1,23 @@
-import { type Clock, every, type Instant } from '../../base/clock.js';
-import { refusalOf, SeqError } from '../../base/errors.js';
-import { parseAfter, type StabilityResult } from '../../model/operation.js';
-import { isNewer, NO_VERSION, type Version } from '../../model/version.js';
-import { callerVersionFromWire } from '../../rpc/codec/model.js';
-import { failedEvent, recentToWire } from '../../rpc/codec/stability.js';
-import type { Undecoded } from '../../rpc/codec/seq-service.js';
+import { type Clock, every, type Instant } from '../../base/clock.ts';
+import { refusalOf, SeqError } from '../../base/errors.ts';
+import { parseAfter, type StabilityResult } from '../../model/operation.ts';
+import { isNewer, NO_VERSION, type Version } from '../../model/version.ts';
+import { callerVersionFromWire } from '../../rpc/codec/model.ts';
+import { failedEvent, recentToWire } from '../../rpc/codec/stability.ts';
+import type { Undecoded } from '../../rpc/codec/seq-service.ts';
 import type {
   WatchCountersRequest,
   WatchCountersResponse,
   WatchedCounter,
   WatchEvent,
-} from '../../rpc/gen/seqsvr/v1/seq.js';
-import { WATCH_HEARTBEAT_EVERY_MS, WATCHES_PER_MESSAGE_MAX, WATCHES_PER_STREAM_MAX } from '../../rpc/limits.js';
-import type { StreamEnd } from '../../rpc/local-stream.js';
-import type { Handlers } from '../../rpc/server/service.js';
-import { errorToDetail } from '../../rpc/status.js';
-import { NO_ROUTING_UPDATE, type RoutingUpdate } from '../../service/codec.js';
-import type { CounterLocation } from '../types.js';
-import { tooManyWatches, type WatchedNode, type Watcher, type Watchers } from './watchers.js';
+} from '../../rpc/gen/seqsvr/v1/seq.ts';
+import { WATCH_HEARTBEAT_EVERY_MS, WATCHES_PER_MESSAGE_MAX, WATCHES_PER_STREAM_MAX } from '../../rpc/limits.ts';
+import type { StreamEnd } from '../../rpc/local-stream.ts';
+import type { Handlers } from '../../rpc/server/service.ts';
+import { errorToDetail } from '../../rpc/status.ts';
+import { NO_ROUTING_UPDATE, type RoutingUpdate } from '../../service/codec.ts';
+import type { CounterLocation } from '../types.ts';
+import { tooManyWatches, type WatchedNode, type Watcher, type Watchers } from './watchers.ts';
 
 /** The minimum interval between two events of one watch. */
 const EVENT_EVERY_MS = 100;

@@ -1,14 +1,14 @@
-import { Bag, type BagItem } from '../../base/bag.js';
-import { Canceller } from '../../base/cancellation.js';
-import type { Clock, Instant } from '../../base/clock.js';
-import { refusalOf, SeqError } from '../../base/errors.js';
-import { FairQueue } from '../../base/scheduler.js';
-import type { Epoch, SectionId, Slot } from '../../model/ids.js';
-import type { StabilityResult } from '../../model/operation.js';
-import { WATCHES_PER_STREAM_MAX } from '../../rpc/limits.js';
-import { endsPoll, longPoll, type Follow, type Poll, pollsOf } from '../../service/long-poll.js';
-import type { AllocNode } from '../node.js';
-import type { CounterLocation, LocatedOperation, WaitContext } from '../types.js';
+import { Bag, type BagItem } from '../../base/bag.ts';
+import { Canceller } from '../../base/cancellation.ts';
+import type { Clock, Instant } from '../../base/clock.ts';
+import { refusalOf, SeqError } from '../../base/errors.ts';
+import { FairQueue } from '../../base/scheduler.ts';
+import type { Epoch, SectionId, Slot } from '../../model/ids.ts';
+import type { StabilityResult } from '../../model/operation.ts';
+import { WATCHES_PER_STREAM_MAX } from '../../rpc/limits.ts';
+import { endsPoll, longPoll, type Follow, type Poll, pollsOf } from '../../service/long-poll.ts';
+import type { AllocNode } from '../node.ts';
+import type { CounterLocation, LocatedOperation, WaitContext } from '../types.ts';
 
 /** Maximum watches and long polls of one AllocSvr. Further ones are rejected with a retry hint. */
 const WATCHERS_MAX = 2 * WATCHES_PER_STREAM_MAX;

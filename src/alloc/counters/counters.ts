@@ -1,8 +1,8 @@
-import { assert } from '../../base/assert.js';
-import { SeqError } from '../../base/errors.js';
-import { highestOf, type OwnCeiling } from '../../model/ceilings.js';
-import { type Epoch, NO_SEQ, type SectionId, type Seq, SEQ_MAX, type Slot, toSeq } from '../../model/ids.js';
-import { type Distance, HotCounters, SlotWords } from './hot-counters.js';
+import { assert } from '../../base/assert.ts';
+import { SeqError } from '../../base/errors.ts';
+import { highestOf, type OwnCeiling } from '../../model/ceilings.ts';
+import { type Epoch, NO_SEQ, type SectionId, type Seq, SEQ_MAX, type Slot, toSeq } from '../../model/ids.ts';
+import { type Distance, HotCounters, SlotWords } from './hot-counters.ts';
 import {
   CounterColumns,
   type CounterPage,
@@ -18,7 +18,7 @@ import {
   SLOTS_PER_PAGE,
   SPARSE_UID_PAGES,
   UID_PAGES,
-} from './page.js';
+} from './page.ts';
 
 /** The largest step of one advance that a config can allow. It takes 64 raises. */
 export const ADVANCE_MAX = 2n ** 46n;

@@ -1,6 +1,6 @@
-import { assert } from '../../base/assert.js';
-import type { Epoch, Seq, Slot } from '../../model/ids.js';
-import { type CounterColumns, SLOTS_PER_PAGE } from './page.js';
+import { assert } from '../../base/assert.ts';
+import type { Epoch, Seq, Slot } from '../../model/ids.ts';
+import { type CounterColumns, SLOTS_PER_PAGE } from './page.ts';
 
 const PAGE_BITS = Math.log2(SLOTS_PER_PAGE);
 const SLOT_MASK = SLOTS_PER_PAGE - 1;

@@ -1,8 +1,8 @@
-import type { Clock } from '../../base/clock.js';
-import { ceilingCountMaxOf, type OwnCeiling, SHARED_LEAD_RAISES } from '../../model/ceilings.js';
-import { NO_SEQ, type Seq, type Slot } from '../../model/ids.js';
-import type { SectionCounters } from './counters.js';
-import { max, min, Preallocator } from './preallocator.js';
+import type { Clock } from '../../base/clock.ts';
+import { ceilingCountMaxOf, type OwnCeiling, SHARED_LEAD_RAISES } from '../../model/ceilings.ts';
+import { NO_SEQ, type Seq, type Slot } from '../../model/ids.ts';
+import type { SectionCounters } from './counters.ts';
+import { max, min, Preallocator } from './preallocator.ts';
 
 /** A counter that has passed the line. It has its own rate, and gets its own ceiling when it nears the cap. */
 interface FarCounter {

@@ -1,11 +1,11 @@
-import { assert } from '../../base/assert.js';
-import { SeqError } from '../../base/errors.js';
-import type { AllocId, Epoch, SectionId, Seq } from '../../model/ids.js';
-import { diffWindows, type WindowRange } from '../../model/window.js';
-import { SECTIONS_PER_WINDOW_BLOCK } from '../../rpc/limits.js';
-import type { CounterPages } from './counters.js';
-import type { HotCounters } from './hot-counters.js';
-import type { SectionAllocator } from './section-allocator.js';
+import { assert } from '../../base/assert.ts';
+import { SeqError } from '../../base/errors.ts';
+import type { AllocId, Epoch, SectionId, Seq } from '../../model/ids.ts';
+import { diffWindows, type WindowRange } from '../../model/window.ts';
+import { SECTIONS_PER_WINDOW_BLOCK } from '../../rpc/limits.ts';
+import type { CounterPages } from './counters.ts';
+import type { HotCounters } from './hot-counters.ts';
+import type { SectionAllocator } from './section-allocator.ts';
 
 /** The sections that one renewal reads in `scanUnusedCount`. That takes a fraction of a millisecond. */
 const SECTIONS_PER_SCAN = 512;

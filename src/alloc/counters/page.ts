@@ -1,6 +1,6 @@
 import { hash } from 'node:crypto';
-import { SeqError } from '../../base/errors.js';
-import type { Seq } from '../../model/ids.js';
+import { SeqError } from '../../base/errors.ts';
+import type { Seq } from '../../model/ids.ts';
 
 /** Neighbouring slots whose counters are stored together in memory. */
 export const SLOTS_PER_PAGE = 1024;

@@ -1,7 +1,7 @@
-import { type Seq, SEQ_MAX } from '../../model/ids.js';
-import { RAISE_AHEAD_MAX, RAISE_DELTA_MAX } from '../../model/window.js';
-import { LOADS_MAX } from '../../rpc/limits.js';
-import type { RenewalLoad } from '../../store/client/client.js';
+import { type Seq, SEQ_MAX } from '../../model/ids.ts';
+import { RAISE_AHEAD_MAX, RAISE_DELTA_MAX } from '../../model/window.ts';
+import { LOADS_MAX } from '../../rpc/limits.ts';
+import type { RenewalLoad } from '../../store/client/client.ts';
 
 /** The rest of a window must last this long at the peak rate, which is longer than two election rounds. */
 const LOW_WATER_MS = 2_500;

@@ -1,16 +1,16 @@
-import type { Clock } from '../../base/clock.js';
-import { optional, SeqError } from '../../base/errors.js';
-import { GrowingTimeout } from '../../base/growing-timeout.js';
-import { EventThrottle, type Observer } from '../../base/observer.js';
-import { backoffMs, type Random } from '../../base/random.js';
-import { type Span, Tracing } from '../../base/tracing.js';
-import type { UnderWay } from '../../base/under-way.js';
-import { CEILINGS_PER_SECTION_MAX } from '../../model/ceilings.js';
-import { RAISES_PER_REQUEST_MAX } from '../../rpc/limits.js';
-import type { RaiseItem, RaiseAnswer, RenewalLoad, StoreCall } from '../../store/client/client.js';
-import type { AllocEvent } from '../events.js';
-import { hottest } from './preallocator.js';
-import type { RaiseScheduler, SectionAllocator } from './section-allocator.js';
+import type { Clock } from '../../base/clock.ts';
+import { optional, SeqError } from '../../base/errors.ts';
+import { GrowingTimeout } from '../../base/growing-timeout.ts';
+import { EventThrottle, type Observer } from '../../base/observer.ts';
+import { backoffMs, type Random } from '../../base/random.ts';
+import { type Span, Tracing } from '../../base/tracing.ts';
+import type { UnderWay } from '../../base/under-way.ts';
+import { CEILINGS_PER_SECTION_MAX } from '../../model/ceilings.ts';
+import { RAISES_PER_REQUEST_MAX } from '../../rpc/limits.ts';
+import type { RaiseItem, RaiseAnswer, RenewalLoad, StoreCall } from '../../store/client/client.ts';
+import type { AllocEvent } from '../events.ts';
+import { hottest } from './preallocator.ts';
+import type { RaiseScheduler, SectionAllocator } from './section-allocator.ts';
 
 /** Maximum number of requests in flight. Each section is in at most one of them. */
 const REQUESTS_MAX = 2;

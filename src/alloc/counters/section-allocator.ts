@@ -1,9 +1,9 @@
-import { assert } from '../../base/assert.js';
-import type { Clock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import type { UnderWay } from '../../base/under-way.js';
-import type { OwnCeiling } from '../../model/ceilings.js';
-import { type Epoch, type SectionId, type Seq, SEQ_MAX, type Slot, toSeq } from '../../model/ids.js';
+import { assert } from '../../base/assert.ts';
+import type { Clock } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import type { UnderWay } from '../../base/under-way.ts';
+import type { OwnCeiling } from '../../model/ceilings.ts';
+import { type Epoch, type SectionId, type Seq, SEQ_MAX, type Slot, toSeq } from '../../model/ids.ts';
 import {
   type CounterPages,
   type CountersView,
@@ -11,10 +11,10 @@ import {
   type SealedCounters,
   sealedFrom,
   SectionCounters,
-} from './counters.js';
-import type { HotCounters } from './hot-counters.js';
-import { type Need, OwnCeilings } from './own-ceilings.js';
-import { CallRate, DEFAULT_RAISE_AHEAD_MS, max, min, Preallocator } from './preallocator.js';
+} from './counters.ts';
+import type { HotCounters } from './hot-counters.ts';
+import { type Need, OwnCeilings } from './own-ceilings.ts';
+import { CallRate, DEFAULT_RAISE_AHEAD_MS, max, min, Preallocator } from './preallocator.ts';
 
 /** Maximum number of calls waiting for one section's window. Further calls are rejected with a retry hint. */
 export const WAITERS_PER_SECTION_MAX = 2_000;

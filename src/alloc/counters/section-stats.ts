@@ -1,5 +1,5 @@
-import type { Steps } from '../../base/slices.js';
-import type { SectionAllocator } from './section-allocator.js';
+import type { Steps } from '../../base/slices.ts';
+import type { SectionAllocator } from './section-allocator.ts';
 
 export interface SectionStats {
   /** Number of uids held in memory, counted in whole pages. */

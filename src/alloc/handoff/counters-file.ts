@@ -1,15 +1,15 @@
 import { createHash } from 'node:crypto';
 import { type FileHandle, open, rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { writeFileDurably } from '../../base/durable-file.js';
-import { hasCode, messageOf } from '../../base/errors.js';
-import { type AllocId, type SectionId, toSectionId } from '../../model/ids.js';
-import { digestFromWire, digestToWire, epochFromWire, seqFromWire } from '../../rpc/codec/model.js';
-import { PullResponse } from '../../rpc/gen/seqsvr/v1/handoff.js';
-import type { SavedCounters } from './handoff.js';
-import { holdsFromWire, holdsToWire, type SealedSection } from './holds.js';
-import { CounterAssembler } from './receiver.js';
-import { makePrivateFolder, OWNER_ONLY } from '../../base/private-files.js';
+import { writeFileDurably } from '../../base/durable-file.ts';
+import { hasCode, messageOf } from '../../base/errors.ts';
+import { type AllocId, type SectionId, toSectionId } from '../../model/ids.ts';
+import { digestFromWire, digestToWire, epochFromWire, seqFromWire } from '../../rpc/codec/model.ts';
+import { PullResponse } from '../../rpc/gen/seqsvr/v1/handoff.ts';
+import type { SavedCounters } from './handoff.ts';
+import { holdsFromWire, holdsToWire, type SealedSection } from './holds.ts';
+import { CounterAssembler } from './receiver.ts';
+import { makePrivateFolder, OWNER_ONLY } from '../../base/private-files.ts';
 
 const FILE = 'counters';
 /** Starts the header line, which continues with the cluster id and the AllocSvr's id. */

@@ -1,21 +1,21 @@
-import { assert } from '../../base/assert.js';
-import type { Clock } from '../../base/clock.js';
-import type { SeqError } from '../../base/errors.js';
-import { EventThrottle, type Observer } from '../../base/observer.js';
-import type { Random } from '../../base/random.js';
-import { FairQueue } from '../../base/scheduler.js';
-import { highestOf } from '../../model/ceilings.js';
-import { type AllocId, type Epoch, type SectionId, toSectionId } from '../../model/ids.js';
-import type { WindowRange } from '../../model/window.js';
-import type { Assignment } from '../../store/client/client.js';
-import type { OwnedSections, OwnedSectionRange } from '../counters/owned-sections.js';
-import type { SectionAllocator } from '../counters/section-allocator.js';
-import type { AllocEvent } from '../events.js';
-import type { SectionHolds } from '../readers/stability.js';
-import type { SealedSection } from './holds.js';
-import { FORCE_RELEASE_AFTER_MS, WORK_PER_TURN } from './limits.js';
-import { HandoffReceiver, type PullCounters } from './receiver.js';
-import { HandoffSender } from './sender.js';
+import { assert } from '../../base/assert.ts';
+import type { Clock } from '../../base/clock.ts';
+import type { SeqError } from '../../base/errors.ts';
+import { EventThrottle, type Observer } from '../../base/observer.ts';
+import type { Random } from '../../base/random.ts';
+import { FairQueue } from '../../base/scheduler.ts';
+import { highestOf } from '../../model/ceilings.ts';
+import { type AllocId, type Epoch, type SectionId, toSectionId } from '../../model/ids.ts';
+import type { WindowRange } from '../../model/window.ts';
+import type { Assignment } from '../../store/client/client.ts';
+import type { OwnedSections, OwnedSectionRange } from '../counters/owned-sections.ts';
+import type { SectionAllocator } from '../counters/section-allocator.ts';
+import type { AllocEvent } from '../events.ts';
+import type { SectionHolds } from '../readers/stability.ts';
+import type { SealedSection } from './holds.ts';
+import { FORCE_RELEASE_AFTER_MS, WORK_PER_TURN } from './limits.ts';
+import { HandoffReceiver, type PullCounters } from './receiver.ts';
+import { HandoffSender } from './sender.ts';
 
 const ALL_SECTIONS: readonly OwnedSectionRange[] = [
   { firstSection: toSectionId(0), sectionCount: Number.POSITIVE_INFINITY },

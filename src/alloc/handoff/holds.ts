@@ -1,8 +1,8 @@
-import type { Slot } from '../../model/ids.js';
-import type * as wire from '../../rpc/gen/seqsvr/v1/handoff.js';
-import type { SealedCounters } from '../counters/counters.js';
-import type { SectionRecent } from '../readers/recent-numbers.js';
-import type { SectionHolds } from '../readers/stability.js';
+import type { Slot } from '../../model/ids.ts';
+import type * as wire from '../../rpc/gen/seqsvr/v1/handoff.ts';
+import type { SealedCounters } from '../counters/counters.ts';
+import type { SectionRecent } from '../readers/recent-numbers.ts';
+import type { SectionHolds } from '../readers/stability.ts';
 
 /** Larger holds are left out, so that a trailer fits into one message. Readers then wait as after a crash. */
 const HOLDS_BYTES_MAX = 1024 * 1024;

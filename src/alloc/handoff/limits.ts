@@ -1,4 +1,4 @@
-import type { TurnBudget } from '../../base/scheduler.js';
+import type { TurnBudget } from '../../base/scheduler.ts';
 
 /**
  * The most sections that are sealed, released and granted together. Each batch costs a commit and a routing table, and

@@ -1,14 +1,14 @@
-import { assert } from '../../base/assert.js';
-import { type Clock, sleep } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import { backoffMs, type Random } from '../../base/random.js';
-import { type Epoch, type SectionId, type Seq, toSectionId } from '../../model/ids.js';
-import type { IncomingRange, WindowRange } from '../../model/window.js';
-import { rangeAt } from '../counters/owned-sections.js';
-import { checkPage, type CounterPage, digestOf, formatOf, hashPage, slotCountOf } from '../counters/page.js';
-import type { SectionHolds } from '../readers/stability.js';
-import { fitsCounters, type SealedSection } from './holds.js';
-import { BATCH_BYTES, BATCH_SECTIONS_MAX, BATCH_SECTIONS_MIN, PULL_LIMIT_MS } from './limits.js';
+import { assert } from '../../base/assert.ts';
+import { type Clock, sleep } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import { backoffMs, type Random } from '../../base/random.ts';
+import { type Epoch, type SectionId, type Seq, toSectionId } from '../../model/ids.ts';
+import type { IncomingRange, WindowRange } from '../../model/window.ts';
+import { rangeAt } from '../counters/owned-sections.ts';
+import { checkPage, type CounterPage, digestOf, formatOf, hashPage, slotCountOf } from '../counters/page.ts';
+import type { SectionHolds } from '../readers/stability.ts';
+import { fitsCounters, type SealedSection } from './holds.ts';
+import { BATCH_BYTES, BATCH_SECTIONS_MAX, BATCH_SECTIONS_MIN, PULL_LIMIT_MS } from './limits.ts';
 
 /**
  * How long a released section waits for its counters while their holder delivers none. It then starts from the trueMax

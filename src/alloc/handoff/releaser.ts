@@ -1,16 +1,16 @@
-import { assert } from '../../base/assert.js';
-import { Canceller } from '../../base/cancellation.js';
-import { type Clock, sleep } from '../../base/clock.js';
-import { optional, SeqError } from '../../base/errors.js';
-import { GrowingTimeout } from '../../base/growing-timeout.js';
-import { EventThrottle, type Observer } from '../../base/observer.js';
-import { backoffMs, type Random } from '../../base/random.js';
-import { appendRange } from '../../model/window.js';
-import type { Assignment, ReleasedRun, ReleaseOutcome, StoreCall } from '../../store/client/client.js';
-import { bySection, type IdleRange, type OwnedSectionRange } from '../counters/owned-sections.js';
-import type { SectionAllocator } from '../counters/section-allocator.js';
-import type { AllocEvent } from '../events.js';
-import { BATCH_IDLE_SECTIONS, BATCH_SECTIONS_MAX } from './limits.js';
+import { assert } from '../../base/assert.ts';
+import { Canceller } from '../../base/cancellation.ts';
+import { type Clock, sleep } from '../../base/clock.ts';
+import { optional, SeqError } from '../../base/errors.ts';
+import { GrowingTimeout } from '../../base/growing-timeout.ts';
+import { EventThrottle, type Observer } from '../../base/observer.ts';
+import { backoffMs, type Random } from '../../base/random.ts';
+import { appendRange } from '../../model/window.ts';
+import type { Assignment, ReleasedRun, ReleaseOutcome, StoreCall } from '../../store/client/client.ts';
+import { bySection, type IdleRange, type OwnedSectionRange } from '../counters/owned-sections.ts';
+import type { SectionAllocator } from '../counters/section-allocator.ts';
+import type { AllocEvent } from '../events.ts';
+import { BATCH_IDLE_SECTIONS, BATCH_SECTIONS_MAX } from './limits.ts';
 
 /** Total timeout of one request. The identical request is then retried, with twice the time after each failure. */
 const REQUEST_TIMEOUT_MS = 1_000;

@@ -1,9 +1,9 @@
-import { type Clock, sleep } from '../../base/clock.js';
-import type { FairQueue } from '../../base/scheduler.js';
-import type { AllocId, Epoch, SectionId } from '../../model/ids.js';
-import { keysIn, type OwnedSectionRange } from '../counters/owned-sections.js';
-import type { SectionAllocator } from '../counters/section-allocator.js';
-import { type SealedSection, sizeBytesOf } from './holds.js';
+import { type Clock, sleep } from '../../base/clock.ts';
+import type { FairQueue } from '../../base/scheduler.ts';
+import type { AllocId, Epoch, SectionId } from '../../model/ids.ts';
+import { keysIn, type OwnedSectionRange } from '../counters/owned-sections.ts';
+import type { SectionAllocator } from '../counters/section-allocator.ts';
+import { type SealedSection, sizeBytesOf } from './holds.ts';
 import {
   BATCH_BYTES,
   BATCH_SECTIONS_MAX,
@@ -12,7 +12,7 @@ import {
   PAUSE_MS_PER_WATCHER,
   PULL_LIMIT_MS,
   SEALING_MAX_MS,
-} from './limits.js';
+} from './limits.ts';
 
 /** How long sealed counters stay available after the next epoch has begun and the last of them was fetched. */
 const KEEP_MS = 1_000;

@@ -1,13 +1,13 @@
 import { type EventEmitter, once } from 'node:events';
-import { SeqError } from '../../base/errors.js';
-import { parseAllocId, toSectionId } from '../../model/ids.js';
-import type { ChannelPool } from '../../rpc/client/channel-pool.js';
-import { digestFromWire, digestToWire, epochFromWire, seqFromWire } from '../../rpc/codec/model.js';
-import { HandoffServiceService, type PullRequest, type PullResponse } from '../../rpc/gen/seqsvr/v1/handoff.js';
-import type { Handlers, Service } from '../../rpc/server/service.js';
-import { holdsFromWire, holdsToWire } from './holds.js';
-import type { PullCounters } from './receiver.js';
-import type { CounterChunk, HandoffSender, Pull, Sink } from './sender.js';
+import { SeqError } from '../../base/errors.ts';
+import { parseAllocId, toSectionId } from '../../model/ids.ts';
+import type { ChannelPool } from '../../rpc/client/channel-pool.ts';
+import { digestFromWire, digestToWire, epochFromWire, seqFromWire } from '../../rpc/codec/model.ts';
+import { HandoffServiceService, type PullRequest, type PullResponse } from '../../rpc/gen/seqsvr/v1/handoff.ts';
+import type { Handlers, Service } from '../../rpc/server/service.ts';
+import { holdsFromWire, holdsToWire } from './holds.ts';
+import type { PullCounters } from './receiver.ts';
+import type { CounterChunk, HandoffSender, Pull, Sink } from './sender.ts';
 
 /** Limits on the sections and page hashes of one pull. A larger request is rejected. */
 const SECTIONS_MAX = 10_000;

@@ -1,9 +1,9 @@
-import type { Clock, Instant } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import { EventThrottle, type Observer } from '../../base/observer.js';
-import { DEFAULT_LEASE_TERMS, Lease, type LeaseTerms, type RenewalTiming, renewalTimingOf } from '../../model/lease.js';
-import type { Renewal, RenewCall } from '../../store/client/client.js';
-import type { AllocEvent } from '../events.js';
+import type { Clock, Instant } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import { EventThrottle, type Observer } from '../../base/observer.ts';
+import { DEFAULT_LEASE_TERMS, Lease, type LeaseTerms, type RenewalTiming, renewalTimingOf } from '../../model/lease.ts';
+import type { Renewal, RenewCall } from '../../store/client/client.ts';
+import type { AllocEvent } from '../events.ts';
 
 /**
  * An attempt waits one lease for its reply, within these limits, even after newer attempts were sent. A leader with a

@@ -1,11 +1,11 @@
-import type { Clock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import { EventThrottle, type Observer } from '../../base/observer.js';
-import type { UnderWay } from '../../base/under-way.js';
-import { RAISES_PER_REQUEST_MAX } from '../../rpc/limits.js';
-import type { OwnedSection, StoreCall } from '../../store/client/client.js';
-import type { AllocEvent } from '../events.js';
-import type { WaitContext } from '../types.js';
+import type { Clock } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import { EventThrottle, type Observer } from '../../base/observer.ts';
+import type { UnderWay } from '../../base/under-way.ts';
+import { RAISES_PER_REQUEST_MAX } from '../../rpc/limits.ts';
+import type { OwnedSection, StoreCall } from '../../store/client/client.ts';
+import type { AllocEvent } from '../events.ts';
+import type { WaitContext } from '../types.ts';
 
 /** Maximum number of calls waiting for a round. Further calls are rejected with a retry hint. */
 export const STRICT_WAITERS_MAX = 10_000;

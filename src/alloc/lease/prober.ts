@@ -1,7 +1,7 @@
 import { isIP } from 'node:net';
-import { type Clock, every } from '../../base/clock.js';
-import { bareHostOf } from '../../model/address.js';
-import { PROBED_MAX, type ProbeReport } from '../../model/probes.js';
+import { type Clock, every } from '../../base/clock.ts';
+import { bareHostOf } from '../../model/address.ts';
+import { PROBED_MAX, type ProbeReport } from '../../model/probes.ts';
 
 export const PROBE_EVERY_MS = 2_000;
 /** Above this many reached addresses, the one that was reached longest ago is forgotten. */

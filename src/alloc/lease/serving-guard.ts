@@ -1,13 +1,13 @@
-import type { CancelSignal } from '../../base/cancellation.js';
-import type { Clock, Instant } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import { EventThrottle, type Observer } from '../../base/observer.js';
-import { type ClockJump, clockJumps } from '../../model/clock-jump.js';
-import type { AllocId } from '../../model/ids.js';
-import type { OwnedSections } from '../counters/owned-sections.js';
-import type { AllocEvent } from '../events.js';
-import type { RoutingState } from '../routing-state.js';
-import type { LeaseKeeper } from './lease-keeper.js';
+import type { CancelSignal } from '../../base/cancellation.ts';
+import type { Clock, Instant } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import { EventThrottle, type Observer } from '../../base/observer.ts';
+import { type ClockJump, clockJumps } from '../../model/clock-jump.ts';
+import type { AllocId } from '../../model/ids.ts';
+import type { OwnedSections } from '../counters/owned-sections.ts';
+import type { AllocEvent } from '../events.ts';
+import type { RoutingState } from '../routing-state.ts';
+import type { LeaseKeeper } from './lease-keeper.ts';
 
 /** Retry hint while this AllocSvr may not serve: about one renewal. */
 const RETRY_AFTER_MS = 100;

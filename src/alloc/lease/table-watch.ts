@@ -1,9 +1,9 @@
-import type { Clock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import { EventThrottle, type Observer } from '../../base/observer.js';
-import { backoffMs, type Random } from '../../base/random.js';
-import type { Assignment, WatchHandlers } from '../../store/client/client.js';
-import type { AllocEvent } from '../events.js';
+import type { Clock } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import { EventThrottle, type Observer } from '../../base/observer.ts';
+import { backoffMs, type Random } from '../../base/random.ts';
+import type { Assignment, WatchHandlers } from '../../store/client/client.ts';
+import type { AllocEvent } from '../events.ts';
 
 const REOPEN_BASE_MS = 50;
 const REOPEN_MAX_MS = 1_000;

@@ -1,9 +1,9 @@
-import type { CallSource } from '../../base/caller.js';
-import type { Instant } from '../../base/clock.js';
-import type { SectionId } from '../../model/ids.js';
-import { DELAYS_KEPT_MS } from '../../model/stable.js';
-import { rangeAt } from '../counters/owned-sections.js';
-import type { Arrival } from './timeline.js';
+import type { CallSource } from '../../base/caller.ts';
+import type { Instant } from '../../base/clock.ts';
+import type { SectionId } from '../../model/ids.ts';
+import { DELAYS_KEPT_MS } from '../../model/stable.ts';
+import { rangeAt } from '../counters/owned-sections.ts';
+import type { Arrival } from './timeline.ts';
 
 /** A counter keeps only its last few overdue reservations, so that one faulty writer cannot displace all others. */
 const OVERDUE_PER_COUNTER_MAX = 3;

@@ -1,7 +1,7 @@
-import { UIDS_PER_SECTION_MAX } from '../../model/geometry.js';
-import type { SectionId, Slot } from '../../model/ids.js';
-import type { CounterLocation } from '../types.js';
-import { type Bucket, LONG_AGO, type Timeline } from './timeline.js';
+import { UIDS_PER_SECTION_MAX } from '../../model/geometry.ts';
+import type { SectionId, Slot } from '../../model/ids.ts';
+import type { CounterLocation } from '../types.ts';
+import { type Bucket, LONG_AGO, type Timeline } from './timeline.ts';
 
 /** A counter's entries are in the chain (section x SECTION_STRIDE + slot) & CHAIN_MASK. The heads take 1 MiB. */
 export const CHAIN_MASK = 2 ** 17 - 1;

@@ -1,6 +1,6 @@
-import type { SectionId, Slot } from '../../model/ids.js';
-import { chainOf, CHAIN_MASK } from './plain-log.js';
-import { type Bucket, LONG_AGO, type Timeline } from './timeline.js';
+import type { SectionId, Slot } from '../../model/ids.ts';
+import { chainOf, CHAIN_MASK } from './plain-log.ts';
+import { type Bucket, LONG_AGO, type Timeline } from './timeline.ts';
 
 /** One entry covers the numbers that a counter gets within this share of the write timeout. */
 const PERIOD_SHARE = 1 / 8;

@@ -1,8 +1,8 @@
-import type { Instant } from '../../base/clock.js';
-import type { SectionId, Slot } from '../../model/ids.js';
-import { RECENT_RANGES_MAX, type RecentRange } from '../../model/recent.js';
-import { type LoggedRange, RangeLog } from './range-log.js';
-import { type Bucket, LONG_AGO, type Timeline } from './timeline.js';
+import type { Instant } from '../../base/clock.ts';
+import type { SectionId, Slot } from '../../model/ids.ts';
+import { RECENT_RANGES_MAX, type RecentRange } from '../../model/recent.ts';
+import { type LoggedRange, RangeLog } from './range-log.ts';
+import { type Bucket, LONG_AGO, type Timeline } from './timeline.ts';
 
 /** The entries for cancelled numbers. One that is forgotten stays recent, which only delays its readers. */
 const CANCELS_MAX = 2 ** 16;

@@ -1,18 +1,18 @@
-import type { Instant } from '../../base/clock.js';
-import { UIDS_PER_SECTION_MAX } from '../../model/geometry.js';
-import type { SectionId, Slot } from '../../model/ids.js';
-import { longestMs } from '../../model/lease.js';
-import type { Reserved, Settled, SettleVerdict, StabilityResult } from '../../model/operation.js';
-import type { RecentRange } from '../../model/recent.js';
-import { SLOW_WRITE_MS } from '../../model/stable.js';
-import type { SectionAllocator } from '../counters/section-allocator.js';
-import type { CounterLocation } from '../types.js';
-import { DelayLog, type EndedReservation, type KnownReservation, type PastDelays } from './delay-log.js';
-import { PlainLog, SECTION_STRIDE } from './plain-log.js';
-import { RecentNumbers, type SectionRecent } from './recent-numbers.js';
-import { type ReservationName, SettledLog, type Verdict } from './settled-log.js';
-import { type Bucket, LONG_AGO, Timeline } from './timeline.js';
-import type { CallSource } from '../../base/caller.js';
+import type { Instant } from '../../base/clock.ts';
+import { UIDS_PER_SECTION_MAX } from '../../model/geometry.ts';
+import type { SectionId, Slot } from '../../model/ids.ts';
+import { longestMs } from '../../model/lease.ts';
+import type { Reserved, Settled, SettleVerdict, StabilityResult } from '../../model/operation.ts';
+import type { RecentRange } from '../../model/recent.ts';
+import { SLOW_WRITE_MS } from '../../model/stable.ts';
+import type { SectionAllocator } from '../counters/section-allocator.ts';
+import type { CounterLocation } from '../types.ts';
+import { DelayLog, type EndedReservation, type KnownReservation, type PastDelays } from './delay-log.ts';
+import { PlainLog, SECTION_STRIDE } from './plain-log.ts';
+import { RecentNumbers, type SectionRecent } from './recent-numbers.ts';
+import { type ReservationName, SettledLog, type Verdict } from './settled-log.ts';
+import { type Bucket, LONG_AGO, Timeline } from './timeline.ts';
+import type { CallSource } from '../../base/caller.ts';
 
 /** A counter stays tracked for this long after a reader last asked about it. */
 export const TRACK_IDLE_MS = 60_000;

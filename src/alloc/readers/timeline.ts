@@ -1,9 +1,9 @@
-import type { Instant } from '../../base/clock.js';
-import type { SectionId } from '../../model/ids.js';
-import { LeaseWait, shortestMs } from '../../model/lease.js';
-import { grantMsOf, stableAfterMsOf, type WriteTerms, writeTimeoutMsOf } from '../../model/stable.js';
-import { diffWindows, type WindowRange } from '../../model/window.js';
-import { firstAfter, rangeAt } from '../counters/owned-sections.js';
+import type { Instant } from '../../base/clock.ts';
+import type { SectionId } from '../../model/ids.ts';
+import { LeaseWait, shortestMs } from '../../model/lease.ts';
+import { grantMsOf, stableAfterMsOf, type WriteTerms, writeTimeoutMsOf } from '../../model/stable.ts';
+import { diffWindows, type WindowRange } from '../../model/window.ts';
+import { firstAfter, rangeAt } from '../counters/owned-sections.ts';
 
 /** The timer cuts one write timeout into at most this many buckets. */
 const BUCKETS_PER_TIMEOUT = 256;

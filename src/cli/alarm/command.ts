@@ -1,17 +1,17 @@
-import { budgetOf, isoTime, systemClock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import { EXIT } from '../../daemon/exit.js';
-import { type AlarmKind, parseAlarmKind } from '../../model/alarms.js';
-import type { ChannelPool } from '../../rpc/client/channel-pool.js';
-import { AdminServiceService as Admin, type Alarm, type GetStatusResponse } from '../../rpc/gen/seqsvr/v1/admin.js';
-import { gatewayAlarmsOf, type NodeAnswer } from '../../admin/cluster-health.js';
-import { defineCommand, defineNoun } from '../command.js';
-import { CONNECTION_OPTIONS, type ConnectionArgs, DRY_RUN, parseConnection } from '../connect/connection.js';
-import { withSession } from '../connect/session.js';
-import { print } from '../print/output.js';
-import { type TableColumn, renderTable } from '../print/table.js';
-import { printDryRun, type Streams } from '../print/terminal.js';
-import { WATCH_OPTIONS, watching } from '../connect/watch.js';
+import { budgetOf, isoTime, systemClock } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import { EXIT } from '../../daemon/exit.ts';
+import { type AlarmKind, parseAlarmKind } from '../../model/alarms.ts';
+import type { ChannelPool } from '../../rpc/client/channel-pool.ts';
+import { AdminServiceService as Admin, type Alarm, type GetStatusResponse } from '../../rpc/gen/seqsvr/v1/admin.ts';
+import { gatewayAlarmsOf, type NodeAnswer } from '../../admin/cluster-health.ts';
+import { defineCommand, defineNoun } from '../command.ts';
+import { CONNECTION_OPTIONS, type ConnectionArgs, DRY_RUN, parseConnection } from '../connect/connection.ts';
+import { withSession } from '../connect/session.ts';
+import { print } from '../print/output.ts';
+import { type TableColumn, renderTable } from '../print/table.ts';
+import { printDryRun, type Streams } from '../print/terminal.ts';
+import { WATCH_OPTIONS, watching } from '../connect/watch.ts';
 
 /** `seqctl alarm ...` */
 export const alarmCommand = defineNoun({

@@ -1,10 +1,10 @@
-import { SeqError } from '../../base/errors.js';
-import { EXIT } from '../../daemon/exit.js';
-import { reasonFor } from '../../model/audit-reason.js';
-import { type AllocId, parseAllocId } from '../../model/ids.js';
-import { type GetArbiterResponse, PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
-import { fetchRemovedAllocs, removeAlloc } from './removal.js';
-import { defineCommand, defineNoun } from '../command.js';
+import { SeqError } from '../../base/errors.ts';
+import { EXIT } from '../../daemon/exit.ts';
+import { reasonFor } from '../../model/audit-reason.ts';
+import { type AllocId, parseAllocId } from '../../model/ids.ts';
+import { type GetArbiterResponse, PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.ts';
+import { fetchRemovedAllocs, removeAlloc } from './removal.ts';
+import { defineCommand, defineNoun } from '../command.ts';
 import {
   type ConnectionArgs,
   DRY_RUN,
@@ -14,13 +14,13 @@ import {
   WAIT_DEFAULT,
   WAITING_OPTIONS,
   YES,
-} from '../connect/connection.js';
-import { print } from '../print/output.js';
-import { renderTable } from '../print/table.js';
-import { ALLOC_COLUMNS, allocRow } from '../print/placement-rows.js';
-import { fetchArbiter, type ClusterSession, withSession } from '../connect/session.js';
-import { confirm, printDryRun, type Streams } from '../print/terminal.js';
-import { WATCH_OPTIONS, watching } from '../connect/watch.js';
+} from '../connect/connection.ts';
+import { print } from '../print/output.ts';
+import { renderTable } from '../print/table.ts';
+import { ALLOC_COLUMNS, allocRow } from '../print/placement-rows.ts';
+import { fetchArbiter, type ClusterSession, withSession } from '../connect/session.ts';
+import { confirm, printDryRun, type Streams } from '../print/terminal.ts';
+import { WATCH_OPTIONS, watching } from '../connect/watch.ts';
 
 const NAME = { type: 'string', demandOption: true, describe: "AllocSvr name, as shown by 'alloc list'" } as const;
 

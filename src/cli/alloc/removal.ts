@@ -1,8 +1,8 @@
-import { reasonFor } from '../../model/audit-reason.js';
-import type { AllocId } from '../../model/ids.js';
-import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
-import { fetchArbiter } from '../connect/session.js';
-import type { StoreFinder } from '../../admin/store-finder.js';
+import { reasonFor } from '../../model/audit-reason.ts';
+import type { AllocId } from '../../model/ids.ts';
+import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.ts';
+import { fetchArbiter } from '../connect/session.ts';
+import type { StoreFinder } from '../../admin/store-finder.ts';
 
 /** The whole audit trail. */
 const HISTORY_LIMIT = 500;

@@ -1,14 +1,14 @@
 import { hostname } from 'node:os';
-import { isoTime } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import { EXIT } from '../../daemon/exit.js';
-import { POLICY_ACTIONS, reasonFor } from '../../model/audit-reason.js';
-import { showVersion } from '../../model/version.js';
-import { leaseTermsFromWire, policyFromWire } from '../../rpc/codec/model.js';
-import type { Version } from '../../rpc/gen/seqsvr/v1/common.js';
-import type { AuditRecord } from '../../rpc/gen/seqsvr/v1/log.js';
-import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
-import { defineCommand, defineNoun } from '../command.js';
+import { isoTime } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import { EXIT } from '../../daemon/exit.ts';
+import { POLICY_ACTIONS, reasonFor } from '../../model/audit-reason.ts';
+import { showVersion } from '../../model/version.ts';
+import { leaseTermsFromWire, policyFromWire } from '../../rpc/codec/model.ts';
+import type { Version } from '../../rpc/gen/seqsvr/v1/common.ts';
+import type { AuditRecord } from '../../rpc/gen/seqsvr/v1/log.ts';
+import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.ts';
+import { defineCommand, defineNoun } from '../command.ts';
 import {
   CONNECTION_OPTIONS,
   type ConnectionArgs,
@@ -17,13 +17,13 @@ import {
   parseInteger,
   REASON,
   YES,
-} from '../connect/connection.js';
-import { print } from '../print/output.js';
-import { type TableColumn, renderTable } from '../print/table.js';
-import { ALLOC_COLUMNS, allocRow, leaseText, MOVE_COLUMNS, moveRow, policyText } from '../print/placement-rows.js';
-import { fetchArbiter, setPolicy, withSession } from '../connect/session.js';
-import { confirm, printDryRun, type Streams } from '../print/terminal.js';
-import { WATCH_OPTIONS, watching } from '../connect/watch.js';
+} from '../connect/connection.ts';
+import { print } from '../print/output.ts';
+import { type TableColumn, renderTable } from '../print/table.ts';
+import { ALLOC_COLUMNS, allocRow, leaseText, MOVE_COLUMNS, moveRow, policyText } from '../print/placement-rows.ts';
+import { fetchArbiter, setPolicy, withSession } from '../connect/session.ts';
+import { confirm, printDryRun, type Streams } from '../print/terminal.ts';
+import { WATCH_OPTIONS, watching } from '../connect/watch.ts';
 
 const HISTORY_LIMIT = '50';
 /** The longest reason that a store accepts. */

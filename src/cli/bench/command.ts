@@ -1,16 +1,16 @@
-import { assert } from '../../base/assert.js';
-import { Canceller, type CancelSignal } from '../../base/cancellation.js';
-import { type Clock, every, systemClock } from '../../base/clock.js';
-import { parseDurationMs } from '../../base/duration.js';
-import { SeqError } from '../../base/errors.js';
-import { quoteIfNeeded } from '../../base/quote.js';
-import { systemRandom } from '../../base/random.js';
-import type { SeqClient, UidLike } from '../../client/client.js';
-import { EXIT } from '../../daemon/exit.js';
-import { UIDS_PER_REQUEST_MAX } from '../../rpc/limits.js';
-import { type BenchClient, LoadStats, type LoadOptions, NextCalls, NextManyCalls, runLoad } from './load.js';
-import { BenchOrderChecker } from './order-checker.js';
-import { defineCommand, defineNoun } from '../command.js';
+import { assert } from '../../base/assert.ts';
+import { Canceller, type CancelSignal } from '../../base/cancellation.ts';
+import { type Clock, every, systemClock } from '../../base/clock.ts';
+import { parseDurationMs } from '../../base/duration.ts';
+import { SeqError } from '../../base/errors.ts';
+import { quoteIfNeeded } from '../../base/quote.ts';
+import { systemRandom } from '../../base/random.ts';
+import type { SeqClient, UidLike } from '../../client/client.ts';
+import { EXIT } from '../../daemon/exit.ts';
+import { UIDS_PER_REQUEST_MAX } from '../../rpc/limits.ts';
+import { type BenchClient, LoadStats, type LoadOptions, NextCalls, NextManyCalls, runLoad } from './load.ts';
+import { BenchOrderChecker } from './order-checker.ts';
+import { defineCommand, defineNoun } from '../command.ts';
 import {
   type ConnectionArgs,
   type ConnectionFlags,
@@ -18,11 +18,11 @@ import {
   parseLongRunning,
   parseInteger,
   YES,
-} from '../connect/connection.js';
-import { print } from '../print/output.js';
-import { confirm, type Streams } from '../print/terminal.js';
-import { MACHINE_CHECKS } from '../doctor/command.js';
-import { withSession } from '../connect/session.js';
+} from '../connect/connection.ts';
+import { print } from '../print/output.ts';
+import { confirm, type Streams } from '../print/terminal.ts';
+import { MACHINE_CHECKS } from '../doctor/command.ts';
+import { withSession } from '../connect/session.ts';
 
 const RATE_MAX = 10_000_000;
 const CALLERS_MAX = 10_000;

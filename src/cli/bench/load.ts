@@ -1,10 +1,10 @@
-import type { CancelSignal } from '../../base/cancellation.js';
-import type { Clock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import { Histogram } from '../../base/histogram.js';
-import type { Random } from '../../base/random.js';
-import type { SeqClient, UidLike } from '../../client/client.js';
-import { LowerBounds, type BenchOrderChecker } from './order-checker.js';
+import type { CancelSignal } from '../../base/cancellation.ts';
+import type { Clock } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import { Histogram } from '../../base/histogram.ts';
+import type { Random } from '../../base/random.ts';
+import type { SeqClient, UidLike } from '../../client/client.ts';
+import { LowerBounds, type BenchOrderChecker } from './order-checker.ts';
 
 /** An open loop sleeps only if the next call is due later than this, because a timer can be this late. */
 const SLEEP_MIN_MS = 2;

@@ -1,4 +1,4 @@
-import { toBigInt, highOf, isAbove, lowOf } from '../../base/uint64.js';
+import { toBigInt, highOf, isAbove, lowOf } from '../../base/uint64.ts';
 
 /** How many violations are kept as examples. All violations are counted. */
 const EXAMPLES_MAX = 10;

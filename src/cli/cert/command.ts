@@ -1,21 +1,21 @@
 import { X509Certificate } from 'node:crypto';
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { type Clock, isoTime, systemClock, wallMsOf } from '../../base/clock.js';
-import { messageOf, optional, SeqError } from '../../base/errors.js';
-import { systemRandom } from '../../base/random.js';
-import { NODE_ROLES } from '../../config/ports.js';
-import { EXIT } from '../../daemon/exit.js';
-import { readPemFile } from '../../daemon/tls-files.js';
-import { parseName } from '../../model/ids.js';
-import { principalOfAltNames, type Role } from '../../rpc/auth/access.js';
-import { showName } from '../../rpc/auth/tls-material.js';
-import { certificatesOf, DAY_MS, expiryMsOf, NODE_DAYS, requireDays, validityFrom } from './lifetime.js';
-import type { KeyedCertificate, Validity } from './x509.js';
-import { defineCommand, defineNoun } from '../command.js';
-import { CONNECTION_OPTIONS, parseFormat, parseInteger } from '../connect/connection.js';
-import { type Format, type Output, print } from '../print/output.js';
-import { type TableColumn, renderTable } from '../print/table.js';
+import { type Clock, isoTime, systemClock, wallMsOf } from '../../base/clock.ts';
+import { messageOf, optional, SeqError } from '../../base/errors.ts';
+import { systemRandom } from '../../base/random.ts';
+import { NODE_ROLES } from '../../config/ports.ts';
+import { EXIT } from '../../daemon/exit.ts';
+import { readPemFile } from '../../daemon/tls-files.ts';
+import { parseName } from '../../model/ids.ts';
+import { principalOfAltNames, type Role } from '../../rpc/auth/access.ts';
+import { showName } from '../../rpc/auth/tls-material.ts';
+import { certificatesOf, DAY_MS, expiryMsOf, NODE_DAYS, requireDays, validityFrom } from './lifetime.ts';
+import type { KeyedCertificate, Validity } from './x509.ts';
+import { defineCommand, defineNoun } from '../command.ts';
+import { CONNECTION_OPTIONS, parseFormat, parseInteger } from '../connect/connection.ts';
+import { type Format, type Output, print } from '../print/output.ts';
+import { type TableColumn, renderTable } from '../print/table.ts';
 
 const OUT = {
   type: 'string',
@@ -156,7 +156,7 @@ export const certCommand = defineNoun({
       },
       async run(args, { output }) {
         const dayCount = args.days === undefined ? undefined : requireDays(parseInteger('--days', args.days));
-        const { renewCertificates } = await import('./renew.js');
+        const { renewCertificates } = await import('./renew.ts');
         return renewCertificates({ ...args, days: dayCount, output: parseFormat(args.output) }, output);
       },
     }),
@@ -221,7 +221,7 @@ const COLUMNS: readonly TableColumn<CertificateRow>[] = [
 /** `seqctl cert create-ca` creates a self-signed CA. Throws INVALID_ARGUMENT if an output file exists. */
 export async function createCa({ name, days, out, output: format }: CreateArgs, output: Output): Promise<number> {
   // Loaded on demand, because only creating certificates needs the X.509 library.
-  const { makeCa } = await import('./x509.js');
+  const { makeCa } = await import('./x509.ts');
   const created = await makeCa({
     name: parseName(name, '--name'),
     validity: validityOf(days, systemClock),
@@ -245,7 +245,7 @@ export async function createLeaf(args: LeafArgs, output: Output): Promise<number
   if (validity.toMs > caEndMs) {
     throw new SeqError('INVALID_ARGUMENT', `--days ${args.days} outlasts the CA, which expires at ${isoTime(caEndMs)}`);
   }
-  const { issueLeaf } = await import('./x509.js');
+  const { issueLeaf } = await import('./x509.ts');
   const created = await issueLeaf({ ca, principal: { role, name }, hosts, isServer, validity, random: systemRandom });
   return writeCertificate(created, { name, out, format }, output);
 }

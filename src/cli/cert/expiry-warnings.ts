@@ -1,9 +1,9 @@
-import { isoTime } from '../../base/clock.js';
-import { readTls } from '../../daemon/tls-files.js';
-import { isExpiring, lifetimesIn, renewalOf } from '../../rpc/auth/expiry.js';
-import type { ExpiringCertificate } from '../../rpc/gen/seqsvr/v1/admin.js';
-import type { NodeAnswer } from '../../admin/cluster-health.js';
-import type { DialFiles } from '../connect/connection.js';
+import { isoTime } from '../../base/clock.ts';
+import { readTls } from '../../daemon/tls-files.ts';
+import { isExpiring, lifetimesIn, renewalOf } from '../../rpc/auth/expiry.ts';
+import type { ExpiringCertificate } from '../../rpc/gen/seqsvr/v1/admin.ts';
+import type { NodeAnswer } from '../../admin/cluster-health.ts';
+import type { DialFiles } from '../connect/connection.ts';
 
 /** Nodes report the time that is left on their own clocks, so only a larger difference shows another certificate. */
 const CLOCK_SKEW_MAX_MS = 3_600_000;

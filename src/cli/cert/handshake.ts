@@ -1,6 +1,6 @@
 import { duplexPair } from 'node:stream';
 import { connect, createSecureContext, createServer, type TLSSocket } from 'node:tls';
-import type { TlsMaterial } from '../../rpc/auth/tls-material.js';
+import type { TlsMaterial } from '../../rpc/auth/tls-material.ts';
 
 /** OpenSSL's verification errors, e.g. 'UNABLE_TO_VERIFY_LEAF_SIGNATURE'. A field is `undefined` on success. */
 export interface HandshakeResult {

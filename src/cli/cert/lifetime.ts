@@ -1,8 +1,8 @@
-import { wallMsOf } from '../../base/clock.js';
-import { invalid } from '../../base/errors.js';
-import { readPemFile } from '../../daemon/tls-files.js';
-import { chainFrom, type PemCertificate, readCertificates } from '../../rpc/auth/tls-material.js';
-import type { Validity } from './x509.js';
+import { wallMsOf } from '../../base/clock.ts';
+import { invalid } from '../../base/errors.ts';
+import { readPemFile } from '../../daemon/tls-files.ts';
+import { chainFrom, type PemCertificate, readCertificates } from '../../rpc/auth/tls-material.ts';
+import type { Validity } from './x509.ts';
 
 /** The default validity for nodes, operators and monitors, so that all of them are renewed together. */
 export const NODE_DAYS = 365;

@@ -1,21 +1,21 @@
 import type { X509Certificate } from 'node:crypto';
 import { existsSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { isoTime, systemClock } from '../../base/clock.js';
-import { overwriteFile, writeFileDurably } from '../../base/durable-file.js';
-import { invalid } from '../../base/errors.js';
-import { statIfExists } from '../../base/file-stats.js';
-import { systemRandom } from '../../base/random.js';
-import { readTextFile } from '../../base/text-file.js';
-import { NODE_ROLES } from '../../config/ports.js';
-import { EXIT } from '../../daemon/exit.js';
-import { readPemFile } from '../../daemon/tls-files.js';
-import { packageFolder } from '../../daemon/version.js';
-import { principalOfAltNames } from '../../rpc/auth/access.js';
-import { ROOTS } from './roots.js';
-import { type Format, type Output, print } from '../print/output.js';
-import { certificatesOf, daysOf, expiryMsOf, validityFrom } from './lifetime.js';
-import { droppedFrom, issueLeaf, type KeyedCertificate } from './x509.js';
+import { isoTime, systemClock } from '../../base/clock.ts';
+import { overwriteFile, writeFileDurably } from '../../base/durable-file.ts';
+import { invalid } from '../../base/errors.ts';
+import { statIfExists } from '../../base/file-stats.ts';
+import { systemRandom } from '../../base/random.ts';
+import { readTextFile } from '../../base/text-file.ts';
+import { NODE_ROLES } from '../../config/ports.ts';
+import { EXIT } from '../../daemon/exit.ts';
+import { readPemFile } from '../../daemon/tls-files.ts';
+import { packageFolder } from '../../daemon/version.ts';
+import { principalOfAltNames } from '../../rpc/auth/access.ts';
+import { ROOTS } from './roots.ts';
+import { type Format, type Output, print } from '../print/output.ts';
+import { certificatesOf, daysOf, expiryMsOf, validityFrom } from './lifetime.ts';
+import { droppedFrom, issueLeaf, type KeyedCertificate } from './x509.ts';
 
 /** The path of a certificate in a host's bundle. The group is the bundle. */
 const BUNDLED = /^(.*hosts[\\/][^\\/]+)[\\/]etc[\\/]tls[\\/]/;

@@ -3,12 +3,12 @@ import 'reflect-metadata';
 import { KeyObject, webcrypto, X509Certificate as NodeCertificate } from 'node:crypto';
 import { isIP } from 'node:net';
 import * as x509 from '@peculiar/x509';
-import { dateOf } from '../../base/clock.js';
-import { invalid, show } from '../../base/errors.js';
-import type { Random } from '../../base/random.js';
-import { type Principal, uriOf } from '../../rpc/auth/access.js';
-import { chainFrom, isRoot, readCertificates, readPrivateKeys, showName } from '../../rpc/auth/tls-material.js';
-import { rejectedUses, tryHandshake } from './handshake.js';
+import { dateOf } from '../../base/clock.ts';
+import { invalid, show } from '../../base/errors.ts';
+import type { Random } from '../../base/random.ts';
+import { type Principal, uriOf } from '../../rpc/auth/access.ts';
+import { chainFrom, isRoot, readCertificates, readPrivateKeys, showName } from '../../rpc/auth/tls-material.ts';
+import { rejectedUses, tryHandshake } from './handshake.ts';
 
 /** A certificate and its private key, both PEM. */
 export interface KeyedCertificate {

@@ -1,16 +1,16 @@
-import { budgetOf, type Clock, sleep, systemClock } from '../../base/clock.js';
-import { parseDurationMs } from '../../base/duration.js';
-import { SeqError } from '../../base/errors.js';
-import { EXIT } from '../../daemon/exit.js';
-import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
-import { leaderAmong, type QueryOptions } from '../../admin/cluster-health.js';
-import { tokensIn, tokenWarnings } from '../../admin/token-warnings.js';
-import { type ConnectionArgs, TIMEOUT_DEFAULT } from '../connect/connection.js';
-import { inspectHistories } from '../../admin/inspection.js';
-import { withSession } from '../connect/session.js';
-import { print, printIfMachineReadable } from '../print/output.js';
-import { checkStop, type StopFacts, type StopVerdict } from '../../admin/stop-check.js';
-import type { Streams } from '../print/terminal.js';
+import { budgetOf, type Clock, sleep, systemClock } from '../../base/clock.ts';
+import { parseDurationMs } from '../../base/duration.ts';
+import { SeqError } from '../../base/errors.ts';
+import { EXIT } from '../../daemon/exit.ts';
+import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.ts';
+import { leaderAmong, type QueryOptions } from '../../admin/cluster-health.ts';
+import { tokensIn, tokenWarnings } from '../../admin/token-warnings.ts';
+import { type ConnectionArgs, TIMEOUT_DEFAULT } from '../connect/connection.ts';
+import { inspectHistories } from '../../admin/inspection.ts';
+import { withSession } from '../connect/session.ts';
+import { print, printIfMachineReadable } from '../print/output.ts';
+import { checkStop, type StopFacts, type StopVerdict } from '../../admin/stop-check.ts';
+import type { Streams } from '../print/terminal.ts';
 
 const POLL_EVERY_MS = 250;
 

@@ -1,27 +1,27 @@
-import { budgetOf, isoTime, systemClock } from '../../base/clock.js';
-import { formatAge, formatDuration } from '../../base/duration.js';
-import { refusalOf, SeqError } from '../../base/errors.js';
-import { EXIT } from '../../daemon/exit.js';
-import { programVersion } from '../../daemon/version.js';
-import { reasonFor } from '../../model/audit-reason.js';
-import { NEWEST_LEVEL } from '../../model/cluster-level.js';
-import { type Geometry, sectionCountOf, showGeometry } from '../../model/geometry.js';
-import type { LeaseTerms } from '../../model/lease.js';
-import { showVersion } from '../../model/version.js';
-import { leaseTermsFromWire, versionToWire } from '../../rpc/codec/model.js';
-import { AdminServiceService as Admin, type GetStatusResponse } from '../../rpc/gen/seqsvr/v1/admin.js';
-import type { Version } from '../../rpc/gen/seqsvr/v1/common.js';
-import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
+import { budgetOf, isoTime, systemClock } from '../../base/clock.ts';
+import { formatAge, formatDuration } from '../../base/duration.ts';
+import { refusalOf, SeqError } from '../../base/errors.ts';
+import { EXIT } from '../../daemon/exit.ts';
+import { programVersion } from '../../daemon/version.ts';
+import { reasonFor } from '../../model/audit-reason.ts';
+import { NEWEST_LEVEL } from '../../model/cluster-level.ts';
+import { type Geometry, sectionCountOf, showGeometry } from '../../model/geometry.ts';
+import type { LeaseTerms } from '../../model/lease.ts';
+import { showVersion } from '../../model/version.ts';
+import { leaseTermsFromWire, versionToWire } from '../../rpc/codec/model.ts';
+import { AdminServiceService as Admin, type GetStatusResponse } from '../../rpc/gen/seqsvr/v1/admin.ts';
+import type { Version } from '../../rpc/gen/seqsvr/v1/common.ts';
+import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.ts';
 import {
   type ClusterReport,
   type Inspection,
   type NodeView,
   START_COMMAND,
   viewOf,
-} from '../../admin/cluster-health.js';
-import { fetchRemovedAllocs } from '../alloc/removal.js';
-import { expiryWarnings } from '../cert/expiry-warnings.js';
-import { defineCommand, defineNoun } from '../command.js';
+} from '../../admin/cluster-health.ts';
+import { fetchRemovedAllocs } from '../alloc/removal.ts';
+import { expiryWarnings } from '../cert/expiry-warnings.ts';
+import { defineCommand, defineNoun } from '../command.ts';
 import {
   CONNECTION_OPTIONS,
   type ConnectionArgs,
@@ -30,21 +30,21 @@ import {
   REASON,
   WAIT_DEFAULT,
   YES,
-} from '../connect/connection.js';
-import { exitOfHealth } from '../print/health.js';
-import { inspectHistories } from '../../admin/inspection.js';
-import { withSession, inspect } from '../connect/session.js';
-import { type Format, numberText, type Output, print, printIfMachineReadable } from '../print/output.js';
-import { type TableColumn, renderTable } from '../print/table.js';
-import { ACTIVE_COLUMN } from '../print/placement-rows.js';
-import { findSetProblems, type SetProblem } from '../set/plan.js';
-import { fetchSetReport, setLimitMsOf, surveySets } from '../set/survey.js';
-import type { StoreFinder } from '../../admin/store-finder.js';
-import { confirm, printDryRun, type Streams } from '../print/terminal.js';
-import { WATCH_OPTIONS, watching } from '../connect/watch.js';
-import { clusterCanStop } from './can-stop.js';
-import { clusterCreate, CREATE_WAIT_DEFAULT } from './create.js';
-import { clusterJump, parseJump } from './jump.js';
+} from '../connect/connection.ts';
+import { exitOfHealth } from '../print/health.ts';
+import { inspectHistories } from '../../admin/inspection.ts';
+import { withSession, inspect } from '../connect/session.ts';
+import { type Format, numberText, type Output, print, printIfMachineReadable } from '../print/output.ts';
+import { type TableColumn, renderTable } from '../print/table.ts';
+import { ACTIVE_COLUMN } from '../print/placement-rows.ts';
+import { findSetProblems, type SetProblem } from '../set/plan.ts';
+import { fetchSetReport, setLimitMsOf, surveySets } from '../set/survey.ts';
+import type { StoreFinder } from '../../admin/store-finder.ts';
+import { confirm, printDryRun, type Streams } from '../print/terminal.ts';
+import { WATCH_OPTIONS, watching } from '../connect/watch.ts';
+import { clusterCanStop } from './can-stop.ts';
+import { clusterCreate, CREATE_WAIT_DEFAULT } from './create.ts';
+import { clusterJump, parseJump } from './jump.ts';
 
 const LEVEL_ACTIONS = ['raise', 'hold', 'release'] as const;
 type LevelAction = (typeof LEVEL_ACTIONS)[number];

@@ -1,16 +1,16 @@
 import { dirname } from 'node:path';
-import { systemClock } from '../../base/clock.js';
-import { formatDuration } from '../../base/duration.js';
-import { refusalOf, SeqError } from '../../base/errors.js';
-import { EXIT, RefusedError } from '../../daemon/exit.js';
-import { readLocalToken } from '../../daemon/local-token.js';
-import type { ChannelCallOptions } from '../../rpc/client/channel.js';
-import { AdminServiceService as Admin, type CreateClusterResponse } from '../../rpc/gen/seqsvr/v1/admin.js';
-import { leaderAddressIn } from '../../store/client/retry.js';
-import type { ConnectionArgs } from '../connect/connection.js';
-import { type ClusterSession, withSession } from '../connect/session.js';
-import { print } from '../print/output.js';
-import { confirm, printDryRun, type Streams } from '../print/terminal.js';
+import { systemClock } from '../../base/clock.ts';
+import { formatDuration } from '../../base/duration.ts';
+import { refusalOf, SeqError } from '../../base/errors.ts';
+import { EXIT, RefusedError } from '../../daemon/exit.ts';
+import { readLocalToken } from '../../daemon/local-token.ts';
+import type { ChannelCallOptions } from '../../rpc/client/channel.ts';
+import { AdminServiceService as Admin, type CreateClusterResponse } from '../../rpc/gen/seqsvr/v1/admin.ts';
+import { leaderAddressIn } from '../../store/client/retry.ts';
+import type { ConnectionArgs } from '../connect/connection.ts';
+import { type ClusterSession, withSession } from '../connect/session.ts';
+import { print } from '../print/output.ts';
+import { confirm, printDryRun, type Streams } from '../print/terminal.ts';
 
 export const CREATE_WAIT_DEFAULT = '1m';
 export const CREATE_CONSEQUENCE =

@@ -1,14 +1,14 @@
-import { leaderOf } from '../../admin/store-finder.js';
-import { formatAge } from '../../base/duration.js';
-import { invalid, show } from '../../base/errors.js';
-import { EXIT } from '../../daemon/exit.js';
-import { reasonFor } from '../../model/audit-reason.js';
-import { BUMP_MAX } from '../../model/jump.js';
-import { AdminServiceService as Admin, type WaitingJump } from '../../rpc/gen/seqsvr/v1/admin.js';
-import type { ConnectionArgs } from '../connect/connection.js';
-import { withSession } from '../connect/session.js';
-import { print } from '../print/output.js';
-import { confirm, printDryRun, type Streams } from '../print/terminal.js';
+import { leaderOf } from '../../admin/store-finder.ts';
+import { formatAge } from '../../base/duration.ts';
+import { invalid, show } from '../../base/errors.ts';
+import { EXIT } from '../../daemon/exit.ts';
+import { reasonFor } from '../../model/audit-reason.ts';
+import { BUMP_MAX } from '../../model/jump.ts';
+import { AdminServiceService as Admin, type WaitingJump } from '../../rpc/gen/seqsvr/v1/admin.ts';
+import type { ConnectionArgs } from '../connect/connection.ts';
+import { withSession } from '../connect/session.ts';
+import { print } from '../print/output.ts';
+import { confirm, printDryRun, type Streams } from '../print/terminal.ts';
 
 interface JumpArgs extends ConnectionArgs {
   /** Replaces the size of the waiting jump. */

@@ -1,12 +1,12 @@
-import { sleep, systemClock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import { EXIT } from '../../daemon/exit.js';
-import { ALARM_KINDS } from '../../model/alarms.js';
-import { defineCommand, defineNoun, type Located, type NameKind, subcommandsOf } from '../command.js';
-import { type ConnectionFlags, parseConnection } from '../connect/connection.js';
-import { contextFile, readContexts } from '../connect/contexts.js';
-import { flagsIn } from '../print/help-page.js';
-import { FORMATS } from '../print/output.js';
+import { sleep, systemClock } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import { EXIT } from '../../daemon/exit.ts';
+import { ALARM_KINDS } from '../../model/alarms.ts';
+import { defineCommand, defineNoun, type Located, type NameKind, subcommandsOf } from '../command.ts';
+import { type ConnectionFlags, parseConnection } from '../connect/connection.ts';
+import { contextFile, readContexts } from '../connect/contexts.ts';
+import { flagsIn } from '../print/help-page.ts';
+import { FORMATS } from '../print/output.ts';
 
 const SHELLS = {
   bash: '$0 completion bash > ~/.local/share/bash-completion/completions/seqctl',
@@ -70,7 +70,7 @@ async function candidates(
   sources: CompletionSources,
 ): Promise<readonly string[]> {
   const names = (kind: NameKind): Promise<readonly string[]> => sources.names(kind, connectionIn(before));
-  if (before.at(-1) === '--load') return Object.keys((await import('../bench/command.js')).LOADS);
+  if (before.at(-1) === '--load') return Object.keys((await import('../bench/command.ts')).LOADS);
   const value = VALUE_OF[before.at(-1) ?? ''];
   if (value !== undefined) return typeof value === 'string' ? names(value) : value;
   const { path, noun, command } = await sources.locate(before);
@@ -129,8 +129,8 @@ export async function liveNames(kind: NameKind, flags: ConnectionFlags): Promise
   if (kind === 'contexts') return contextNames();
   // Loaded on demand: completing a command name needs no gRPC.
   const [{ fetchSetMap, withSession }, { bestOf }] = await Promise.all([
-    import('../connect/session.js'),
-    import('../../admin/store-finder.js'),
+    import('../connect/session.ts'),
+    import('../../admin/store-finder.ts'),
   ]);
   const query = async (): Promise<readonly string[]> => {
     try {

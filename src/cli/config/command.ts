@@ -1,19 +1,19 @@
 import { readdirSync, statSync } from 'node:fs';
 import { join, resolve } from 'node:path';
-import { hasCode, messageOf, SeqError } from '../../base/errors.js';
-import { readTextFile } from '../../base/text-file.js';
-import { examineConfig, type NodeConfig, configError } from '../../config/config.js';
-import { type ConfigProblem, formatProblem } from '../../config/document.js';
-import { NODE_ROLES, type NodeRole } from '../../config/ports.js';
-import { configJsonSchema, type Setting, settingsOf } from '../../config/reference.js';
-import { unusableAddresses } from '../../config/warnings.js';
-import { EXIT, withUser } from '../../daemon/exit.js';
-import { readTls } from '../../daemon/tls-files.js';
-import { readTokens } from '../../daemon/token-file.js';
-import { parseName } from '../../model/ids.js';
-import { TlsIdentity } from '../../rpc/auth/tls.js';
-import { defineCommand, defineNoun } from '../command.js';
-import { configJoin } from './join.js';
+import { hasCode, messageOf, SeqError } from '../../base/errors.ts';
+import { readTextFile } from '../../base/text-file.ts';
+import { examineConfig, type NodeConfig, configError } from '../../config/config.ts';
+import { type ConfigProblem, formatProblem } from '../../config/document.ts';
+import { NODE_ROLES, type NodeRole } from '../../config/ports.ts';
+import { configJsonSchema, type Setting, settingsOf } from '../../config/reference.ts';
+import { unusableAddresses } from '../../config/warnings.ts';
+import { EXIT, withUser } from '../../daemon/exit.ts';
+import { readTls } from '../../daemon/tls-files.ts';
+import { readTokens } from '../../daemon/token-file.ts';
+import { parseName } from '../../model/ids.ts';
+import { TlsIdentity } from '../../rpc/auth/tls.ts';
+import { defineCommand, defineNoun } from '../command.ts';
+import { configJoin } from './join.ts';
 import {
   CONNECTION_DEFAULTS,
   CONNECTION_OPTIONS,
@@ -21,7 +21,7 @@ import {
   dialFilesOf,
   parseConnection,
   parseFormat,
-} from '../connect/connection.js';
+} from '../connect/connection.ts';
 import {
   type Context,
   CONTEXT_KEYS,
@@ -32,10 +32,10 @@ import {
   type Source,
   unknownContext,
   writeContexts,
-} from '../connect/contexts.js';
-import { requireCredentials } from '../connect/dial.js';
-import { type Format, isHumanReadable, type Output, print } from '../print/output.js';
-import { type TableColumn, renderTable } from '../print/table.js';
+} from '../connect/contexts.ts';
+import { requireCredentials } from '../connect/dial.ts';
+import { type Format, isHumanReadable, type Output, print } from '../print/output.ts';
+import { type TableColumn, renderTable } from '../print/table.ts';
 
 const REDACT = {
   type: 'boolean',

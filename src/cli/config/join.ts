@@ -1,14 +1,14 @@
 import { readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { parseDocument, Scalar } from 'yaml';
-import { overwriteFile } from '../../base/durable-file.js';
-import { invalid, messageOf } from '../../base/errors.js';
-import { readTextFile } from '../../base/text-file.js';
-import { intendedRoleOf } from '../../config/config.js';
-import { EXIT } from '../../daemon/exit.js';
-import { storeConfigOf } from '../init/joining-config.js';
-import { type Format, type Output, print } from '../print/output.js';
-import { localShell } from '../print/shell.js';
+import { overwriteFile } from '../../base/durable-file.ts';
+import { invalid, messageOf } from '../../base/errors.ts';
+import { readTextFile } from '../../base/text-file.ts';
+import { intendedRoleOf } from '../../config/config.ts';
+import { EXIT } from '../../daemon/exit.ts';
+import { storeConfigOf } from '../init/joining-config.ts';
+import { type Format, type Output, print } from '../print/output.ts';
+import { localShell } from '../print/shell.ts';
 
 /** `seqsvr config join PATH` can be repeated. Throws INVALID_ARGUMENT if PATH has no valid store config. */
 export async function configJoin(path: string, format: Format, output: Output): Promise<number> {

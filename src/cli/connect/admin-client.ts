@@ -1,12 +1,12 @@
 import { type IncomingMessage, request as requestPlain, type RequestOptions } from 'node:http';
 import { request as requestSecure } from 'node:https';
-import type { Clock } from '../../base/clock.js';
-import { type ErrorCode, ERRORS, messageOf, optional, SeqError } from '../../base/errors.js';
-import { isLoopback, isWildcard, splitAddress } from '../../model/address.js';
-import { classifyConnectionError } from '../../rpc/connection-fault.js';
-import type { NodeAnswer } from '../../admin/cluster-health.js';
-import type { DialFiles } from './connection.js';
-import { httpOptionsOf } from './dial.js';
+import type { Clock } from '../../base/clock.ts';
+import { type ErrorCode, ERRORS, messageOf, optional, SeqError } from '../../base/errors.ts';
+import { isLoopback, isWildcard, splitAddress } from '../../model/address.ts';
+import { classifyConnectionError } from '../../rpc/connection-fault.ts';
+import type { NodeAnswer } from '../../admin/cluster-health.ts';
+import type { DialFiles } from './connection.ts';
+import { httpOptionsOf } from './dial.ts';
 
 /** Longer pages are truncated. */
 const PAGE_BYTES_MAX = 4 * 1_048_576;

@@ -1,5 +1,5 @@
-import { SeqError } from '../../base/errors.js';
-import type { ConnectionArgs } from './connection.js';
+import { SeqError } from '../../base/errors.ts';
+import type { ConnectionArgs } from './connection.ts';
 
 /** The arguments of a command that changes some of a cluster's settings. */
 export interface ChangeArgs extends ConnectionArgs {

@@ -1,10 +1,10 @@
-import { systemClock } from '../../base/clock.js';
-import { CallScope, ensureTable, retry } from '../../client/retry.js';
-import type { SeqClientOptions } from '../../client/client.js';
-import { ClientCore } from '../../client/core.js';
-import { parseClientOptions } from '../../client/options.js';
-import type { SetConnection } from '../../client/routing/set.js';
-import type { Target } from '../../client/routing/table.js';
+import { systemClock } from '../../base/clock.ts';
+import { CallScope, ensureTable, retry } from '../../client/retry.ts';
+import type { SeqClientOptions } from '../../client/client.ts';
+import { ClientCore } from '../../client/core.ts';
+import { parseClientOptions } from '../../client/options.ts';
+import type { SetConnection } from '../../client/routing/set.ts';
+import type { Target } from '../../client/routing/table.ts';
 
 /** Does SeqClient.connect() for the core of a client, whose routing a command can use. */
 export async function connectCore(options: SeqClientOptions): Promise<ClientCore> {

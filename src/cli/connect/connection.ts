@@ -1,11 +1,11 @@
 import type { Options } from 'yargs';
-import { parseDurationMs } from '../../base/duration.js';
-import { optional, SeqError, show } from '../../base/errors.js';
-import { isWildcard, splitAddress } from '../../model/address.js';
-import { parseUid, type Uid } from '../../model/ids.js';
-import { parseKey } from '../../model/keys.js';
-import { type Context, CONTEXT_KEYS, Settings, variableOf } from './contexts.js';
-import { type Format, FORMATS } from '../print/output.js';
+import { parseDurationMs } from '../../base/duration.ts';
+import { optional, SeqError, show } from '../../base/errors.ts';
+import { isWildcard, splitAddress } from '../../model/address.ts';
+import { parseUid, type Uid } from '../../model/ids.ts';
+import { parseKey } from '../../model/keys.ts';
+import { type Context, CONTEXT_KEYS, Settings, variableOf } from './contexts.ts';
+import { type Format, FORMATS } from '../print/output.ts';
 
 /** The resolved settings of a command that connects to a cluster. */
 export interface ConnectionArgs {

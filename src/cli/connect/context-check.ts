@@ -1,11 +1,11 @@
-import { systemClock as clock } from '../../base/clock.js';
-import { optional } from '../../base/errors.js';
-import { RefusedError } from '../../daemon/exit.js';
-import type { RoutingTable } from '../../model/routing.js';
-import { ATTEMPT_LIMIT_MS, fetchTable } from '../../admin/cluster-search.js';
-import { type ConnectionArgs, dialFilesOf } from './connection.js';
-import type { Context } from './contexts.js';
-import { type SessionArgs, withSession } from './session.js';
+import { systemClock as clock } from '../../base/clock.ts';
+import { optional } from '../../base/errors.ts';
+import { RefusedError } from '../../daemon/exit.ts';
+import type { RoutingTable } from '../../model/routing.ts';
+import { ATTEMPT_LIMIT_MS, fetchTable } from '../../admin/cluster-search.ts';
+import { type ConnectionArgs, dialFilesOf } from './connection.ts';
+import type { Context } from './contexts.ts';
+import { type SessionArgs, withSession } from './session.ts';
 
 /** Lets a third endpoint of the context answer after two silent ones. */
 const CONTEXT_LIMIT_MS = 4 * ATTEMPT_LIMIT_MS;

@@ -1,11 +1,11 @@
 import { mkdirSync, statSync } from 'node:fs';
 import { homedir } from 'node:os';
 import { dirname, isAbsolute, join } from 'node:path';
-import { replaceFileSync } from '../../base/durable-file.js';
-import { hasCode, invalid, messageOf, SeqError, show } from '../../base/errors.js';
-import { decodeText, readSmallFile } from '../../base/text-file.js';
-import { parseName } from '../../model/ids.js';
-import { loadYaml } from '../print/output.js';
+import { replaceFileSync } from '../../base/durable-file.ts';
+import { hasCode, invalid, messageOf, SeqError, show } from '../../base/errors.ts';
+import { decodeText, readSmallFile } from '../../base/text-file.ts';
+import { parseName } from '../../model/ids.ts';
+import { loadYaml } from '../print/output.ts';
 
 /** The options that a context can set. */
 export const CONTEXT_KEYS = ['endpoints', 'timeout', 'output', 'ca', 'cert', 'key', 'tokenFile'] as const;

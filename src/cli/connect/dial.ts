@@ -1,13 +1,13 @@
 import type { RequestOptions } from 'node:https';
-import { systemClock } from '../../base/clock.js';
-import { readTls } from '../../daemon/tls-files.js';
-import { readToken } from '../../daemon/token-file.js';
-import { TlsIdentity } from '../../rpc/auth/tls.js';
-import type { DialSecurity, Channel, DialOptions } from '../../rpc/client/channel.js';
-import { withCallLogging } from '../../rpc/client/logging-channel.js';
-import { clientTransport, type Transport, withLookupWait } from '../../rpc/transport.js';
-import type { ConnectionArgs, DialFiles } from './connection.js';
-import { readLocalToken } from '../../daemon/local-token.js';
+import { systemClock } from '../../base/clock.ts';
+import { readTls } from '../../daemon/tls-files.ts';
+import { readToken } from '../../daemon/token-file.ts';
+import { TlsIdentity } from '../../rpc/auth/tls.ts';
+import type { DialSecurity, Channel, DialOptions } from '../../rpc/client/channel.ts';
+import { withCallLogging } from '../../rpc/client/logging-channel.ts';
+import { clientTransport, type Transport, withLookupWait } from '../../rpc/transport.ts';
+import type { ConnectionArgs, DialFiles } from './connection.ts';
+import { readLocalToken } from '../../daemon/local-token.ts';
 
 /**
  * Creates the transport for a command, with TLS if --ca is set. It is separate from connection.ts so that parsing flags

@@ -1,14 +1,14 @@
-import { systemClock as clock } from '../../base/clock.js';
-import { invalid, show } from '../../base/errors.js';
-import type { TlsFiles } from '../../config/tls.js';
-import { RefusedError } from '../../daemon/exit.js';
-import { isDialable, splitAddress } from '../../model/address.js';
-import { processHosts } from '../../rpc/client/host-cache.js';
-import { ATTEMPT_LIMIT_MS } from '../../admin/cluster-search.js';
-import { certifiedNodeAt } from '../../admin/inspection.js';
-import type { Output } from '../print/output.js';
-import type { GetStatusResponse } from '../../rpc/gen/seqsvr/v1/admin.js';
-import { withSession } from './session.js';
+import { systemClock as clock } from '../../base/clock.ts';
+import { invalid, show } from '../../base/errors.ts';
+import type { TlsFiles } from '../../config/tls.ts';
+import { RefusedError } from '../../daemon/exit.ts';
+import { isDialable, splitAddress } from '../../model/address.ts';
+import { processHosts } from '../../rpc/client/host-cache.ts';
+import { ATTEMPT_LIMIT_MS } from '../../admin/cluster-search.ts';
+import { certifiedNodeAt } from '../../admin/inspection.ts';
+import type { Output } from '../print/output.ts';
+import type { GetStatusResponse } from '../../rpc/gen/seqsvr/v1/admin.ts';
+import { withSession } from './session.ts';
 
 /** A running node that belongs, or may belong, to a cluster that must be stopped. */
 export interface LiveNode {

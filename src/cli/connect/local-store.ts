@@ -1,14 +1,14 @@
 import { lookup } from 'node:dns/promises';
-import { budgetOf, systemClock } from '../../base/clock.js';
-import { refusalOf, SeqError } from '../../base/errors.js';
-import { ownAddresses } from '../../daemon/own-address.js';
-import { bareHostOf, isDialable, isLoopback, isWildcard } from '../../model/address.js';
-import type { Channel, ChannelCallOptions, DialOptions } from '../../rpc/client/channel.js';
-import type { Dialer } from '../../rpc/client/channel-pool.js';
-import { AdminServiceService as Admin } from '../../rpc/gen/seqsvr/v1/admin.js';
-import { type GetRouteResponse, RouteServiceService as Route } from '../../rpc/gen/seqsvr/v1/seq.js';
-import { leaderAddressIn } from '../../store/client/retry.js';
-import { LocalServiceService as Local } from '../../rpc/gen/seqsvr/v1/local.js';
+import { budgetOf, systemClock } from '../../base/clock.ts';
+import { refusalOf, SeqError } from '../../base/errors.ts';
+import { ownAddresses } from '../../daemon/own-address.ts';
+import { bareHostOf, isDialable, isLoopback, isWildcard } from '../../model/address.ts';
+import type { Channel, ChannelCallOptions, DialOptions } from '../../rpc/client/channel.ts';
+import type { Dialer } from '../../rpc/client/channel-pool.ts';
+import { AdminServiceService as Admin } from '../../rpc/gen/seqsvr/v1/admin.ts';
+import { type GetRouteResponse, RouteServiceService as Route } from '../../rpc/gen/seqsvr/v1/seq.ts';
+import { leaderAddressIn } from '../../store/client/retry.ts';
+import { LocalServiceService as Local } from '../../rpc/gen/seqsvr/v1/local.ts';
 
 const ROUTE_REQUEST = { setsVersion: 0n };
 

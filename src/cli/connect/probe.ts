@@ -1,9 +1,9 @@
 import { createConnection } from 'node:net';
-import { ROUND_PAUSE_MS } from '../../admin/cluster-search.js';
-import { type Clock, sleep } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import { splitAddress } from '../../model/address.js';
-import type { ConnectionArgs } from './connection.js';
+import { ROUND_PAUSE_MS } from '../../admin/cluster-search.ts';
+import { type Clock, sleep } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import { splitAddress } from '../../model/address.ts';
+import type { ConnectionArgs } from './connection.ts';
 
 /** How long all endpoints may refuse connections before a command fails. This allows for a cluster that is starting. */
 export const REFUSED_LIMIT_MS = 1_000;

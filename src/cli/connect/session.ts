@@ -1,34 +1,34 @@
-import { systemClock } from '../../base/clock.js';
-import { ERRORS, optional, SeqError, refusalOf } from '../../base/errors.js';
-import { memberNamed } from '../../model/member-checks.js';
-import type { Policy } from '../../model/policy.js';
-import { NO_SETS, type SetMap } from '../../model/sets.js';
-import { policyFromWire, policyToWire, setMapFromWire } from '../../rpc/codec/model.js';
+import { systemClock } from '../../base/clock.ts';
+import { ERRORS, optional, SeqError, refusalOf } from '../../base/errors.ts';
+import { memberNamed } from '../../model/member-checks.ts';
+import type { Policy } from '../../model/policy.ts';
+import { NO_SETS, type SetMap } from '../../model/sets.ts';
+import { policyFromWire, policyToWire, setMapFromWire } from '../../rpc/codec/model.ts';
 import {
   AdminServiceService as Admin,
   type GetStatusResponse,
   type ListMembersResponse,
   type StoreMember,
-} from '../../rpc/gen/seqsvr/v1/admin.js';
+} from '../../rpc/gen/seqsvr/v1/admin.ts';
 import {
   type GetArbiterResponse,
   type ListSectionsResponse,
   PlacementServiceService as Placement,
-} from '../../rpc/gen/seqsvr/v1/placement.js';
-import { type ConnectionArgs, type CounterName, type DialFiles, withinTimeout } from './connection.js';
-import { bestOf, StoreFinder, type FinderOptions } from '../../admin/store-finder.js';
-import { chooseCluster } from '../../admin/cluster-choice.js';
-import type { Inspection } from '../../admin/cluster-health.js';
-import { fetchSighting } from '../../admin/histories.js';
-import { systemRandom } from '../../base/random.js';
-import type { Counter, SeqClient, SeqClientOptions } from '../../client/client.js';
-import type { ClientCore } from '../../client/core.js';
-import { ChannelPool } from '../../rpc/client/channel-pool.js';
-import { quietGrpc, type Transport } from '../../rpc/transport.js';
-import { transportOf } from './dial.js';
-import { inspectCluster, requireAccess } from '../../admin/inspection.js';
-import { withLocalStore } from './local-store.js';
-import { probe } from './probe.js';
+} from '../../rpc/gen/seqsvr/v1/placement.ts';
+import { type ConnectionArgs, type CounterName, type DialFiles, withinTimeout } from './connection.ts';
+import { bestOf, StoreFinder, type FinderOptions } from '../../admin/store-finder.ts';
+import { chooseCluster } from '../../admin/cluster-choice.ts';
+import type { Inspection } from '../../admin/cluster-health.ts';
+import { fetchSighting } from '../../admin/histories.ts';
+import { systemRandom } from '../../base/random.ts';
+import type { Counter, SeqClient, SeqClientOptions } from '../../client/client.ts';
+import type { ClientCore } from '../../client/core.ts';
+import { ChannelPool } from '../../rpc/client/channel-pool.ts';
+import { quietGrpc, type Transport } from '../../rpc/transport.ts';
+import { transportOf } from './dial.ts';
+import { inspectCluster, requireAccess } from '../../admin/inspection.ts';
+import { withLocalStore } from './local-store.ts';
+import { probe } from './probe.ts';
 
 const POLL_EVERY_MS = 250;
 /** Without --timeout, a store may take this long to start. A mistyped address should not block for five minutes. */
@@ -105,13 +105,13 @@ export class ClusterSession {
   /** Connects a new client, and warns of endpoints that belong to another history. Rejects like SeqClient.connect(). */
   async newClient(options: Pick<SeqClientOptions, 'timeoutMs' | 'strict'> = {}): Promise<SeqClient> {
     // Loaded on demand, because most commands call only the stores.
-    const { SeqClient } = await import('../../client/client.js');
+    const { SeqClient } = await import('../../client/client.ts');
     return this.#connect((defaults) => SeqClient.connect({ ...defaults, ...options }));
   }
 
   /** Does newClient() for a command that also calls the owners of counters itself. */
   async newClientCore(): Promise<ClientCore> {
-    const { connectCore } = await import('./client-core.js');
+    const { connectCore } = await import('./client-core.ts');
     return this.#connect(connectCore);
   }
 

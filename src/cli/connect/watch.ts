@@ -1,11 +1,11 @@
 import type { Options } from 'yargs';
-import { type Clock, isoTime, sleep, systemClock } from '../../base/clock.js';
-import { parseDurationMs } from '../../base/duration.js';
-import { SeqError } from '../../base/errors.js';
-import { exitCodeOf, headline } from '../../daemon/exit.js';
-import { type ConnectionArgs, type ConnectionFlags, parseConnection, TIMEOUT_DEFAULT } from './connection.js';
-import { CLEAR_SCREEN, type Format, printOutage } from '../print/output.js';
-import type { Streams } from '../print/terminal.js';
+import { type Clock, isoTime, sleep, systemClock } from '../../base/clock.ts';
+import { parseDurationMs } from '../../base/duration.ts';
+import { SeqError } from '../../base/errors.ts';
+import { exitCodeOf, headline } from '../../daemon/exit.ts';
+import { type ConnectionArgs, type ConnectionFlags, parseConnection, TIMEOUT_DEFAULT } from './connection.ts';
+import { CLEAR_SCREEN, type Format, printOutage } from '../print/output.ts';
+import type { Streams } from '../print/terminal.ts';
 
 const EVERY_DEFAULT = '2s';
 /** Limits the load, because every refresh queries all nodes again. */

@@ -1,23 +1,23 @@
 import { type FileHandle, open, rm } from 'node:fs/promises';
 import { pipeline } from 'node:stream/promises';
-import { systemClock } from '../../base/clock.js';
-import { formatAge, formatDuration, parseDurationMs } from '../../base/duration.js';
-import { messageOf, optional, SeqError } from '../../base/errors.js';
-import { systemRandom } from '../../base/random.js';
-import { EXIT } from '../../daemon/exit.js';
-import { splitAddress } from '../../model/address.js';
-import { LOG_LEVELS } from '../../telemetry/log-level.js';
-import { type AdminRequest, requestDebugPage, textOf } from '../connect/admin-client.js';
-import { defineCommand, defineNoun } from '../command.js';
+import { systemClock } from '../../base/clock.ts';
+import { formatAge, formatDuration, parseDurationMs } from '../../base/duration.ts';
+import { messageOf, optional, SeqError } from '../../base/errors.ts';
+import { systemRandom } from '../../base/random.ts';
+import { EXIT } from '../../daemon/exit.ts';
+import { splitAddress } from '../../model/address.ts';
+import { LOG_LEVELS } from '../../telemetry/log-level.ts';
+import { type AdminRequest, requestDebugPage, textOf } from '../connect/admin-client.ts';
+import { defineCommand, defineNoun } from '../command.ts';
 import {
   CONNECTION_OPTIONS,
   type ConnectionArgs,
   type ConnectionFlags,
   parseConnection,
   parseInteger,
-} from '../connect/connection.js';
-import { type Output, print } from '../print/output.js';
-import { type TableColumn, renderTable } from '../print/table.js';
+} from '../connect/connection.ts';
+import { type Output, print } from '../print/output.ts';
+import { type TableColumn, renderTable } from '../print/table.ts';
 
 /** The time allowed for a heap snapshot in addition to the default timeout. */
 const HEAP_MS = 120_000;
@@ -163,8 +163,8 @@ export const debugCommand = defineNoun({
       examples: { '$0 debug bundle --out seqsvr.tar.gz': 'Create a bundle; review it before sharing' },
       async run(args, { output }) {
         const [{ debugBundle, BUNDLE_SOURCES_MAX }, { realProbes }] = await Promise.all([
-          import('./bundle.js'),
-          import('../doctor/probes.js'),
+          import('./bundle.ts'),
+          import('../doctor/probes.ts'),
         ]);
         const [admins, configs] = [adminListOf(args.admin), listOf(args.config)];
         if (admins.length + configs.length > BUNDLE_SOURCES_MAX)

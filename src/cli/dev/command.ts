@@ -1,6 +1,6 @@
-import { defineNoun } from '../command.js';
-import { DEFAULT_PORT, parseInteger } from '../connect/connection.js';
-import { DEFAULT_ALLOCS, DEFAULT_STORES } from './layout.js';
+import { defineNoun } from '../command.ts';
+import { DEFAULT_PORT, parseInteger } from '../connect/connection.ts';
+import { DEFAULT_ALLOCS, DEFAULT_STORES } from './layout.ts';
 
 /** `seqsvr dev` */
 export const devCommand = defineNoun({
@@ -49,6 +49,6 @@ export const devCommand = defineNoun({
       allocs: parseInteger('--allocs', args.allocs),
       restart: args.restart,
     };
-    return (await import('./dev.js')).dev(options, output);
+    return (await import('./dev.ts')).dev(options, output);
   },
 });

@@ -1,11 +1,11 @@
 import { accessSync, constants, mkdirSync, readdirSync, rmdirSync, statSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
-import { type Clock, every } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import { rotateLog } from '../../daemon/supervisor.js';
-import { isVolumeEntry } from '../../store/storage/data-dir.js';
-import type { PidFile } from './pid-file.js';
-import { OWNER_ONLY } from '../../base/private-files.js';
+import { type Clock, every } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import { rotateLog } from '../../daemon/supervisor.ts';
+import { isVolumeEntry } from '../../store/storage/data-dir.ts';
+import type { PidFile } from './pid-file.ts';
+import { OWNER_ONLY } from '../../base/private-files.ts';
 
 /** Files without data: those of a start that ended before it wrote cluster.json, and one that `rm DIR/*` leaves. */
 const LEFTOVER = /^(pid|local-token)(\.|$)|^cluster\.json\.new$|^\.gitignore$/;

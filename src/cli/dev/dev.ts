@@ -1,31 +1,31 @@
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { type Clock, sleep, systemClock } from '../../base/clock.js';
-import { replaceFileSync } from '../../base/durable-file.js';
-import { formatDuration } from '../../base/duration.js';
-import { messageOf, SeqError } from '../../base/errors.js';
-import { systemRandom } from '../../base/random.js';
-import { requireDependencies } from '../../daemon/dependency-floors.js';
-import { EXIT } from '../../daemon/exit.js';
-import { listenForShutdown } from '../../daemon/signals.js';
-import { type ChildEvent, type ChildSpec, type NodeSpec, Supervisor } from '../../daemon/supervisor.js';
-import { packageFolder } from '../../daemon/version.js';
-import { ExitReporter } from '../../daemon/exit-reporter.js';
-import { Backend, sharedCore } from '../../gateway/backend.js';
-import { RedisGateway } from '../../gateway/redis/server.js';
-import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
-import { quietGrpc } from '../../rpc/transport.js';
-import { StoreClient } from '../../store/client/client.js';
-import { type Inspection, leaderAmong } from '../../admin/cluster-health.js';
-import { createCluster } from '../cluster/create.js';
-import { DEFAULT_PORT } from '../connect/connection.js';
-import { inspectCluster } from '../../admin/inspection.js';
-import { type Output } from '../print/output.js';
-import { renderTable } from '../print/table.js';
-import { readTextFile } from '../../base/text-file.js';
-import { localShell } from '../print/shell.js';
-import { checkDataDir, type DataDirWatch, makeFolder, watchDataDir, withPathErrors } from './data-dir.js';
+import { type Clock, sleep, systemClock } from '../../base/clock.ts';
+import { replaceFileSync } from '../../base/durable-file.ts';
+import { formatDuration } from '../../base/duration.ts';
+import { messageOf, SeqError } from '../../base/errors.ts';
+import { systemRandom } from '../../base/random.ts';
+import { requireDependencies } from '../../daemon/dependency-floors.ts';
+import { EXIT } from '../../daemon/exit.ts';
+import { listenForShutdown } from '../../daemon/signals.ts';
+import { type ChildEvent, type ChildSpec, type NodeSpec, Supervisor } from '../../daemon/supervisor.ts';
+import { packageFolder } from '../../daemon/version.ts';
+import { ExitReporter } from '../../daemon/exit-reporter.ts';
+import { Backend, sharedCore } from '../../gateway/backend.ts';
+import { RedisGateway } from '../../gateway/redis/server.ts';
+import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.ts';
+import { quietGrpc } from '../../rpc/transport.ts';
+import { StoreClient } from '../../store/client/client.ts';
+import { type Inspection, leaderAmong } from '../../admin/cluster-health.ts';
+import { createCluster } from '../cluster/create.ts';
+import { DEFAULT_PORT } from '../connect/connection.ts';
+import { inspectCluster } from '../../admin/inspection.ts';
+import { type Output } from '../print/output.ts';
+import { renderTable } from '../print/table.ts';
+import { readTextFile } from '../../base/text-file.ts';
+import { localShell } from '../print/shell.ts';
+import { checkDataDir, type DataDirWatch, makeFolder, watchDataDir, withPathErrors } from './data-dir.ts';
 import {
   checkPort,
   checkStores,
@@ -41,11 +41,11 @@ import {
   type PortCandidates,
   portCandidatesOf,
   REDIS,
-} from './layout.js';
-import { isAlive, PidFile, type ProcessIdentity } from './pid-file.js';
-import { openPlayground, type Playground } from './playground.js';
-import { anyFreePort, TcpProxy, isPortFree } from './proxy.js';
-import { withSession } from '../connect/session.js';
+} from './layout.ts';
+import { isAlive, PidFile, type ProcessIdentity } from './pid-file.ts';
+import { openPlayground, type Playground } from './playground.ts';
+import { anyFreePort, TcpProxy, isPortFree } from './proxy.ts';
+import { withSession } from '../connect/session.ts';
 
 export interface DevOptions {
   readonly data: string;

@@ -1,7 +1,7 @@
 import { stringify } from 'yaml';
-import { invalid, SeqError, show } from '../../base/errors.js';
-import type { NodeSpec } from '../../daemon/supervisor.js';
-import { DEFAULT_GEOMETRY } from '../../model/geometry.js';
+import { invalid, SeqError, show } from '../../base/errors.ts';
+import type { NodeSpec } from '../../daemon/supervisor.ts';
+import { DEFAULT_GEOMETRY } from '../../model/geometry.ts';
 
 /** The listener name of the proxy in front of the HTTP ports. */
 export const HTTP_PROXY = 'http';

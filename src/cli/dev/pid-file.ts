@@ -1,6 +1,6 @@
 import { readFileSync, renameSync, rmSync } from 'node:fs';
-import { createFileSync, replaceFileSync } from '../../base/durable-file.js';
-import { hasCode, SeqError, ignoreSystemErrors } from '../../base/errors.js';
+import { createFileSync, replaceFileSync } from '../../base/durable-file.ts';
+import { hasCode, SeqError, ignoreSystemErrors } from '../../base/errors.ts';
 
 /** How often to try to acquire the file while other processes compete for it or leave stale files. */
 const ATTEMPTS_MAX = 5;

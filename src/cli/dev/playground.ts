@@ -1,14 +1,14 @@
-import { type Clock, sleep } from '../../base/clock.js';
-import { SeqError, show } from '../../base/errors.js';
-import { quoteIfNeeded } from '../../base/quote.js';
-import { SeqClient } from '../../client/client.js';
-import { type Act, CONSOLE_PATH, ConsoleHandler } from '../../console/handler.js';
-import { Monitor } from '../../console/overview.js';
-import type { Child, Supervisor } from '../../daemon/supervisor.js';
-import { AdminServer } from '../../telemetry/admin-server.js';
-import { START_COMMAND } from '../../admin/cluster-health.js';
-import { remoteSampler } from '../top/command.js';
-import { ClusterSession } from '../connect/session.js';
+import { type Clock, sleep } from '../../base/clock.ts';
+import { SeqError, show } from '../../base/errors.ts';
+import { quoteIfNeeded } from '../../base/quote.ts';
+import { SeqClient } from '../../client/client.ts';
+import { type Act, CONSOLE_PATH, ConsoleHandler } from '../../console/handler.ts';
+import { Monitor } from '../../console/overview.ts';
+import type { Child, Supervisor } from '../../daemon/supervisor.ts';
+import { AdminServer } from '../../telemetry/admin-server.ts';
+import { START_COMMAND } from '../../admin/cluster-health.ts';
+import { remoteSampler } from '../top/command.ts';
+import { ClusterSession } from '../connect/session.ts';
 
 /** How long a node on this machine may take to report its status. A paused node delays each refresh by this much. */
 const STATUS_LIMIT_MS = 500;

@@ -1,6 +1,6 @@
 import { createConnection, createServer, type Server, type Socket } from 'node:net';
-import type { Clock } from '../../base/clock.js';
-import { messageOf, SeqError } from '../../base/errors.js';
+import type { Clock } from '../../base/clock.ts';
+import { messageOf, SeqError } from '../../base/errors.ts';
 
 /** The maximum concurrent connections. Further connections are closed immediately. */
 const CONNECTIONS_MAX = 2_000;

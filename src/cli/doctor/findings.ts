@@ -1,11 +1,11 @@
-import type { Instant } from '../../base/clock.js';
-import { formatDuration } from '../../base/duration.js';
-import type { NodeConfig } from '../../config/config.js';
-import type { Finding, DoctorResult } from '../../daemon/alarms.js';
-import type { DependencyFinding } from '../../daemon/dependency-floors.js';
-import { sectionCountOf } from '../../model/geometry.js';
-import { DEFAULT_LEASE_TERMS, DRIFT_MAX_PPM, type LeaseTerms, waitMsOf } from '../../model/lease.js';
-import { CHRONY_SLEW_PPM, type TimeDaemon } from './time-daemon.js';
+import type { Instant } from '../../base/clock.ts';
+import { formatDuration } from '../../base/duration.ts';
+import type { NodeConfig } from '../../config/config.ts';
+import type { Finding, DoctorResult } from '../../daemon/alarms.ts';
+import type { DependencyFinding } from '../../daemon/dependency-floors.ts';
+import { sectionCountOf } from '../../model/geometry.ts';
+import { DEFAULT_LEASE_TERMS, DRIFT_MAX_PPM, type LeaseTerms, waitMsOf } from '../../model/lease.ts';
+import { CHRONY_SLEW_PPM, type TimeDaemon } from './time-daemon.ts';
 
 /** A disk that honours fsync cannot write and sync a block faster than this, unless its cache is battery-backed. */
 const SYNC_MIN_MS = 0.02;

@@ -2,11 +2,11 @@ import { execFile } from 'node:child_process';
 import { existsSync, statfsSync } from 'node:fs';
 import { open, rm } from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
-import { type Clock, type Instant, sleep } from '../../base/clock.js';
-import { syncFile } from '../../base/durable-file.js';
-import type { Random } from '../../base/random.js';
-import { openFilesMax } from '../../rpc/server/file-limit.js';
-import { findTimeDaemon, type TimeDaemon } from './time-daemon.js';
+import { type Clock, type Instant, sleep } from '../../base/clock.ts';
+import { syncFile } from '../../base/durable-file.ts';
+import type { Random } from '../../base/random.ts';
+import { openFilesMax } from '../../rpc/server/file-limit.ts';
+import { findTimeDaemon, type TimeDaemon } from './time-daemon.ts';
 
 /** The fsync probe stops after this many writes or this much time, whichever comes first. */
 const SYNCS_MAX = 50;

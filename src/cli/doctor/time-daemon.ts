@@ -1,6 +1,6 @@
 import { globSync, readdirSync, readFileSync } from 'node:fs';
 import { join, posix } from 'node:path';
-import { ignoreSystemErrors } from '../../base/errors.js';
+import { ignoreSystemErrors } from '../../base/errors.ts';
 
 /** The daemon that synchronizes this machine's clock. Slewing changes the rate of the monotonic clock too. */
 export interface TimeDaemon {

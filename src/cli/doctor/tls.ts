@@ -1,8 +1,8 @@
 import type { X509Certificate } from 'node:crypto';
-import type { NodeConfig } from '../../config/config.js';
-import type { Finding, DoctorResult } from '../../daemon/alarms.js';
-import { bareHostOf } from '../../model/address.js';
-import { type Principal, principalOfAltNames, uriOf } from '../../rpc/auth/access.js';
+import type { NodeConfig } from '../../config/config.ts';
+import type { Finding, DoctorResult } from '../../daemon/alarms.ts';
+import { bareHostOf } from '../../model/address.ts';
+import { type Principal, principalOfAltNames, uriOf } from '../../rpc/auth/access.ts';
 import {
   chainsToRoot,
   isRoot,
@@ -10,10 +10,10 @@ import {
   readCertificates,
   readPrivateKeys,
   type TlsMaterial,
-} from '../../rpc/auth/tls-material.js';
-import { TlsIdentity } from '../../rpc/auth/tls.js';
-import { rejectedUses, tryHandshake } from '../cert/handshake.js';
-import { type CertificateRow, certificateRow } from '../cert/command.js';
+} from '../../rpc/auth/tls-material.ts';
+import { TlsIdentity } from '../../rpc/auth/tls.ts';
+import { rejectedUses, tryHandshake } from '../cert/handshake.ts';
+import { type CertificateRow, certificateRow } from '../cert/command.ts';
 
 const WARN_DAYS = 14;
 const RENEW_ADVICE =

@@ -1,23 +1,23 @@
-import { budgetOf, systemClock } from '../../base/clock.js';
-import { formatAge } from '../../base/duration.js';
-import { SeqError } from '../../base/errors.js';
-import { EXIT } from '../../daemon/exit.js';
-import { NO_CLUSTER } from '../../model/no-cluster.js';
-import { storeFaultOf } from '../../model/store-health.js';
-import type { ChannelPool } from '../../rpc/client/channel-pool.js';
-import type { AllocStatus, GetStatusResponse, StoreStatus } from '../../rpc/gen/seqsvr/v1/admin.js';
-import { fetchStatuses, type Health, type NodeAnswer } from '../../admin/cluster-health.js';
-import { ATTEMPT_LIMIT_MS } from '../../admin/cluster-search.js';
-import { defineCommand, defineNoun } from '../command.js';
-import { CONNECTION_OPTIONS, type ConnectionArgs, parseConnection } from '../connect/connection.js';
-import { combinedHealth, exitOfHealth } from '../print/health.js';
-import { inspectCluster } from '../../admin/inspection.js';
-import { numberText, print } from '../print/output.js';
-import { type TableColumn, renderTable } from '../print/table.js';
-import { withSession } from '../connect/session.js';
-import type { SeenStore } from '../../admin/store-finder.js';
-import type { Streams } from '../print/terminal.js';
-import { WATCH_OPTIONS, watching } from '../connect/watch.js';
+import { budgetOf, systemClock } from '../../base/clock.ts';
+import { formatAge } from '../../base/duration.ts';
+import { SeqError } from '../../base/errors.ts';
+import { EXIT } from '../../daemon/exit.ts';
+import { NO_CLUSTER } from '../../model/no-cluster.ts';
+import { storeFaultOf } from '../../model/store-health.ts';
+import type { ChannelPool } from '../../rpc/client/channel-pool.ts';
+import type { AllocStatus, GetStatusResponse, StoreStatus } from '../../rpc/gen/seqsvr/v1/admin.ts';
+import { fetchStatuses, type Health, type NodeAnswer } from '../../admin/cluster-health.ts';
+import { ATTEMPT_LIMIT_MS } from '../../admin/cluster-search.ts';
+import { defineCommand, defineNoun } from '../command.ts';
+import { CONNECTION_OPTIONS, type ConnectionArgs, parseConnection } from '../connect/connection.ts';
+import { combinedHealth, exitOfHealth } from '../print/health.ts';
+import { inspectCluster } from '../../admin/inspection.ts';
+import { numberText, print } from '../print/output.ts';
+import { type TableColumn, renderTable } from '../print/table.ts';
+import { withSession } from '../connect/session.ts';
+import type { SeenStore } from '../../admin/store-finder.ts';
+import type { Streams } from '../print/terminal.ts';
+import { WATCH_OPTIONS, watching } from '../connect/watch.ts';
 
 const ALL_NODES = {
   type: 'boolean',

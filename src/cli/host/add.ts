@@ -1,20 +1,20 @@
-import { invalid, SeqError } from '../../base/errors.js';
-import { EXIT } from '../../daemon/exit.js';
-import { reasonFor } from '../../model/audit-reason.js';
-import { type AllocId, parseAllocId } from '../../model/ids.js';
-import { policyFromWire } from '../../rpc/codec/model.js';
-import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
-import { removeAlloc } from '../alloc/removal.js';
-import { drainProgress, setDraining } from '../alloc/command.js';
-import { memberAdd } from '../member/command.js';
-import type { ConnectionArgs } from '../connect/connection.js';
-import { Settings } from '../connect/contexts.js';
-import { allocAddressFor, parseHost } from '../init/configs.js';
-import { memberReplace } from '../member/replace.js';
-import { storeOf } from '../member/target.js';
-import { fetchArbiter, setPolicy, type ClusterSession, withSession } from '../connect/session.js';
-import { confirm, printDryRun, type Streams } from '../print/terminal.js';
-import { warnOfTokens } from './tokens.js';
+import { invalid, SeqError } from '../../base/errors.ts';
+import { EXIT } from '../../daemon/exit.ts';
+import { reasonFor } from '../../model/audit-reason.ts';
+import { type AllocId, parseAllocId } from '../../model/ids.ts';
+import { policyFromWire } from '../../rpc/codec/model.ts';
+import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.ts';
+import { removeAlloc } from '../alloc/removal.ts';
+import { drainProgress, setDraining } from '../alloc/command.ts';
+import { memberAdd } from '../member/command.ts';
+import type { ConnectionArgs } from '../connect/connection.ts';
+import { Settings } from '../connect/contexts.ts';
+import { allocAddressFor, parseHost } from '../init/configs.ts';
+import { memberReplace } from '../member/replace.ts';
+import { storeOf } from '../member/target.ts';
+import { fetchArbiter, setPolicy, type ClusterSession, withSession } from '../connect/session.ts';
+import { confirm, printDryRun, type Streams } from '../print/terminal.ts';
+import { warnOfTokens } from './tokens.ts';
 
 interface AddArgs extends ConnectionArgs {
   readonly host: string;

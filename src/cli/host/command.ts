@@ -1,5 +1,5 @@
-import { defineCommand, defineNoun } from '../command.js';
-import { DRY_RUN, parseConnection, WAIT_DEFAULT, WAITING_OPTIONS, YES } from '../connect/connection.js';
+import { defineCommand, defineNoun } from '../command.ts';
+import { DRY_RUN, parseConnection, WAIT_DEFAULT, WAITING_OPTIONS, YES } from '../connect/connection.ts';
 
 /** Leaves time for a single node to finish its restart. */
 const BUNDLE_TIMEOUT = '30s';
@@ -27,7 +27,7 @@ export const hostCommand = defineNoun({
       isChange: true,
       async run(args, streams) {
         const { host, out, release, roots, 'dry-run': isDryRun } = args;
-        const { hostBundle } = await import('./bundle.js');
+        const { hostBundle } = await import('./bundle.ts');
         return hostBundle({ ...parseConnection(args, BUNDLE_TIMEOUT), host, out, release, roots, isDryRun }, streams);
       },
     }),
@@ -45,7 +45,7 @@ export const hostCommand = defineNoun({
       async run(args, streams) {
         const { host, replaces, context, yes: isConfirmed, 'dry-run': isDryRun } = args;
         const connection = parseConnection(args, WAIT_DEFAULT);
-        const { hostAdd } = await import('./add.js');
+        const { hostAdd } = await import('./add.ts');
         return hostAdd({ ...connection, host, replaces, context, isConfirmed, isDryRun }, streams);
       },
     }),

@@ -1,10 +1,10 @@
-import { refusalOf, SeqError } from '../../base/errors.js';
-import { parseTokens, summarizeTokens } from '../../daemon/token-file.js';
-import { nameOf } from '../../rpc/auth/access.js';
-import { type NodeTokens, tokensIn, tokenWarnings } from '../../admin/token-warnings.js';
-import { inspect } from '../connect/session.js';
-import type { ConnectionArgs } from '../connect/connection.js';
-import type { Output } from '../print/output.js';
+import { refusalOf, SeqError } from '../../base/errors.ts';
+import { parseTokens, summarizeTokens } from '../../daemon/token-file.ts';
+import { nameOf } from '../../rpc/auth/access.ts';
+import { type NodeTokens, tokensIn, tokenWarnings } from '../../admin/token-warnings.ts';
+import { inspect } from '../connect/session.ts';
+import type { ConnectionArgs } from '../connect/connection.ts';
+import type { Output } from '../print/output.ts';
 
 /** The time for asking the nodes. The command's real work is already done. */
 const INSPECTION_LIMIT_MS = 5_000;

@@ -1,4 +1,4 @@
-import { invalid, show } from '../../base/errors.js';
+import { invalid, show } from '../../base/errors.ts';
 
 /** The exports that keep every value intact. */
 export const EXPORT_ADVICE = 'export the table with psql --csv -c "SELECT ..." or mysql -B -e "SELECT ..."';

@@ -1,10 +1,10 @@
-import type { StoreFinder } from '../../admin/store-finder.js';
-import { formatDuration } from '../../base/duration.js';
-import { refusalOf, SeqError } from '../../base/errors.js';
-import { AdminServiceService as Admin } from '../../rpc/gen/seqsvr/v1/admin.js';
-import type { ClusterSession } from '../connect/session.js';
-import type { Output } from '../print/output.js';
-import type { SetSurvey } from './survey.js';
+import type { StoreFinder } from '../../admin/store-finder.ts';
+import { formatDuration } from '../../base/duration.ts';
+import { refusalOf, SeqError } from '../../base/errors.ts';
+import { AdminServiceService as Admin } from '../../rpc/gen/seqsvr/v1/admin.ts';
+import type { ClusterSession } from '../connect/session.ts';
+import type { Output } from '../print/output.ts';
+import type { SetSurvey } from './survey.ts';
 
 /** How long an import waits for a running schedule. */
 export const BACKUP_WAIT_MS = 60_000;

@@ -1,6 +1,6 @@
-import { invalid, type SeqError, show } from '../../base/errors.js';
-import { isName } from './counters.js';
-import { type ColumnSample, isCandidate, otherMeaningOf } from './number-column.js';
+import { invalid, type SeqError, show } from '../../base/errors.ts';
+import { isName } from './counters.ts';
+import { type ColumnSample, isCandidate, otherMeaningOf } from './number-column.ts';
 
 /** What identifies the counters of a source. */
 export type CounterKind = 'uid' | 'key';

@@ -1,10 +1,10 @@
-import { SeqError, show } from '../../base/errors.js';
-import { SEQ_MAX } from '../../model/ids.js';
-import { defineNoun } from '../command.js';
-import { DRY_RUN, LONG_RUNNING_OPTIONS, parseLongRunning, YES } from '../connect/connection.js';
-import { DOUBT_NAMES } from './doubts.js';
-import type { ImportSource } from './import.js';
-import { parseRedis, REDIS_PASSWORD_VARIABLE } from './redis-options.js';
+import { SeqError, show } from '../../base/errors.ts';
+import { SEQ_MAX } from '../../model/ids.ts';
+import { defineNoun } from '../command.ts';
+import { DRY_RUN, LONG_RUNNING_OPTIONS, parseLongRunning, YES } from '../connect/connection.ts';
+import { DOUBT_NAMES } from './doubts.ts';
+import type { ImportSource } from './import.ts';
+import { parseRedis, REDIS_PASSWORD_VARIABLE } from './redis-options.ts';
 
 const SOURCES = ['csv', 'redis', 'postgres', 'mysql'] as const;
 /** Generous, because a call may wait for a raise. */
@@ -132,7 +132,7 @@ export const importCommand = defineNoun({
       margin: parseMargin(args.margin),
       isConfirmed: args.yes,
     } as const;
-    return (await import('./import.js')).importCounters(
+    return (await import('./import.ts')).importCounters(
       { ...parseLongRunning(args, CALL_TIMEOUT_DEFAULT), ...what },
       streams,
     );

@@ -1,7 +1,7 @@
 import { getHeapStatistics } from 'node:v8';
-import { invalid, SeqError, show } from '../../base/errors.js';
-import { SEQ_MAX, UID_MAX } from '../../model/ids.js';
-import { type CounterName, parseDecodedKey } from '../connect/connection.js';
+import { invalid, SeqError, show } from '../../base/errors.ts';
+import { SEQ_MAX, UID_MAX } from '../../model/ids.ts';
+import { type CounterName, parseDecodedKey } from '../connect/connection.ts';
 
 /** The initial capacity in counters. It doubles when it is reached. */
 const CAPACITY_MIN = 1_024;

@@ -1,5 +1,5 @@
-import { SeqError } from '../../base/errors.js';
-import { quoteName } from '../../base/quote.js';
+import { SeqError } from '../../base/errors.ts';
+import { quoteName } from '../../base/quote.ts';
 
 /** The bytes 0x80 to 0xbf, which continue a character in UTF-8, as Latin-1 or Windows-1252 shows them. */
 const CONTINUATION = '[\\u0080-\\u00bf€‚ƒ„…†‡ˆ‰Š‹ŒŽ‘’“”•–—˜™š›œžŸ]';

@@ -1,4 +1,4 @@
-import { invalid } from '../../base/errors.js';
+import { invalid } from '../../base/errors.ts';
 
 /** The signs that a counter could stay too low, with the remedy and the claim that `--accept` makes. */
 const DOUBTS = {

@@ -1,25 +1,25 @@
-import { DEFAULT_ADVANCE_MAX } from '../../alloc/counters/counters.js';
-import { every, systemClock } from '../../base/clock.js';
-import { hasCode, messageOf, SeqError, show } from '../../base/errors.js';
-import { quoteName } from '../../base/quote.js';
-import type { Counter, SeqClient } from '../../client/client.js';
-import { EXIT } from '../../daemon/exit.js';
-import { SEQ_MAX } from '../../model/ids.js';
-import { RANGE_COUNT_MAX } from '../../model/operation.js';
-import { type ClusterSession, counterOf, withSession } from '../connect/session.js';
-import type { ConnectionArgs, CounterName } from '../connect/connection.js';
-import { print } from '../print/output.js';
-import { recordImport } from './record.js';
-import { confirm, type Streams } from '../print/terminal.js';
-import { reportBackup, uncoveredText } from './backup.js';
-import type { CounterKind } from './columns.js';
-import { type Pair, quotedOrPlaceholder, type SourceCounter, SourceCounters } from './counters.js';
-import { type Doubt, raiseDoubt } from './doubts.js';
-import { readFileChunks, readCommandOutput } from './input.js';
-import { patternOf, redisName } from './redis-options.js';
-import type { RedisSource } from './redis.js';
-import { forecastOf, type SetSurvey, surveyImport } from './survey.js';
-import type { KeyOrigin } from './tables.js';
+import { DEFAULT_ADVANCE_MAX } from '../../alloc/counters/counters.ts';
+import { every, systemClock } from '../../base/clock.ts';
+import { hasCode, messageOf, SeqError, show } from '../../base/errors.ts';
+import { quoteName } from '../../base/quote.ts';
+import type { Counter, SeqClient } from '../../client/client.ts';
+import { EXIT } from '../../daemon/exit.ts';
+import { SEQ_MAX } from '../../model/ids.ts';
+import { RANGE_COUNT_MAX } from '../../model/operation.ts';
+import { type ClusterSession, counterOf, withSession } from '../connect/session.ts';
+import type { ConnectionArgs, CounterName } from '../connect/connection.ts';
+import { print } from '../print/output.ts';
+import { recordImport } from './record.ts';
+import { confirm, type Streams } from '../print/terminal.ts';
+import { reportBackup, uncoveredText } from './backup.ts';
+import type { CounterKind } from './columns.ts';
+import { type Pair, quotedOrPlaceholder, type SourceCounter, SourceCounters } from './counters.ts';
+import { type Doubt, raiseDoubt } from './doubts.ts';
+import { readFileChunks, readCommandOutput } from './input.ts';
+import { patternOf, redisName } from './redis-options.ts';
+import type { RedisSource } from './redis.ts';
+import { forecastOf, type SetSurvey, surveyImport } from './survey.ts';
+import type { KeyOrigin } from './tables.ts';
 
 /** The maximum calls in flight. */
 const BATCH_SIZE = 1_000;
@@ -258,14 +258,14 @@ interface Table {
 async function tablesOf(args: ImportArgs, state: ImportState): Promise<Table[]> {
   const { source, keys, hasVerbatimKeys, accepted } = args;
   if (source.type === 'redis') {
-    const { redisPairs } = await optionalPackage('ioredis', () => import('./redis.js'));
+    const { redisPairs } = await optionalPackage('ioredis', () => import('./redis.ts'));
     const { redis } = source;
     const read = () => redisPairs({ ...redis, hasKeys: keys !== undefined, onIgnored: (key) => state.ignored(key) });
     return [
       { name: nameOf(args), read, whereOf: ({ uid, key }) => `redis key ${quoteName(`${redis.prefix}${key ?? uid}`)}` },
     ];
   }
-  const { pairsOf } = await optionalPackage('csv-parse', () => import('./tables.js'));
+  const { pairsOf } = await optionalPackage('csv-parse', () => import('./tables.ts'));
   const texts =
     source.type === 'commands'
       ? source.commands.map((command, at, { length }) => ({

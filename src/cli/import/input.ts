@@ -2,11 +2,11 @@ import { type ChildProcessByStdio, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { createReadStream } from 'node:fs';
 import type { Readable } from 'node:stream';
-import { systemClock } from '../../base/clock.js';
-import { hasCode, messageOf, SeqError, show } from '../../base/errors.js';
-import { decodeChunks, limitLines } from '../../base/text-file.js';
-import { escapeControls } from '../print/output.js';
-import { EXPORT_ADVICE } from './aligned-table.js';
+import { systemClock } from '../../base/clock.ts';
+import { hasCode, messageOf, SeqError, show } from '../../base/errors.ts';
+import { decodeChunks, limitLines } from '../../base/text-file.ts';
+import { escapeControls } from '../print/output.ts';
+import { EXPORT_ADVICE } from './aligned-table.ts';
 
 /** How many leading bytes are used to detect the file type. They include the first entry names of a workbook. */
 const SNIFFED_BYTES = 4_096;

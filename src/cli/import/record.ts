@@ -1,16 +1,16 @@
-import { DEFAULT_ADVANCE_MAX } from '../../alloc/counters/counters.js';
-import { SeqError } from '../../base/errors.js';
-import type { SeqClient } from '../../client/client.js';
-import { SHARED_LEAD_RAISES } from '../../model/ceilings.js';
-import { RANGE_COUNT_MAX } from '../../model/operation.js';
-import type { ImportedSpan } from '../../rpc/gen/seqsvr/v1/log.js';
-import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
-import { SPANS_MAX } from '../../store/state/imports.js';
-import { type ClusterSession, counterOf, fetchSections } from '../connect/session.js';
-import { type SetSurvey, type Top, withViews } from './survey.js';
-import { ceilingIn } from '../print/placement-rows.js';
-import type { StoreFinder } from '../../admin/store-finder.js';
-import type { Streams } from '../print/terminal.js';
+import { DEFAULT_ADVANCE_MAX } from '../../alloc/counters/counters.ts';
+import { SeqError } from '../../base/errors.ts';
+import type { SeqClient } from '../../client/client.ts';
+import { SHARED_LEAD_RAISES } from '../../model/ceilings.ts';
+import { RANGE_COUNT_MAX } from '../../model/operation.ts';
+import type { ImportedSpan } from '../../rpc/gen/seqsvr/v1/log.ts';
+import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.ts';
+import { SPANS_MAX } from '../../store/state/imports.ts';
+import { type ClusterSession, counterOf, fetchSections } from '../connect/session.ts';
+import { type SetSurvey, type Top, withViews } from './survey.ts';
+import { ceilingIn } from '../print/placement-rows.ts';
+import type { StoreFinder } from '../../admin/store-finder.ts';
+import type { Streams } from '../print/terminal.ts';
 
 /**
  * Advances the highest counters of each section and tells the stores how far that lifted its ceilings, so that a

@@ -1,8 +1,8 @@
 import { unescape } from 'node:querystring';
-import { invalid, optional } from '../../base/errors.js';
-import { readTextFile } from '../../base/text-file.js';
-import { splitAddress } from '../../model/address.js';
-import { parseInteger } from '../connect/connection.js';
+import { invalid, optional } from '../../base/errors.ts';
+import { readTextFile } from '../../base/text-file.ts';
+import { splitAddress } from '../../model/address.ts';
+import { parseInteger } from '../connect/connection.ts';
 
 export const REDIS_PASSWORD_VARIABLE = 'SEQSVR_REDIS_PASSWORD';
 const PORT_DEFAULT = '6379';

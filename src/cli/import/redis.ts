@@ -1,10 +1,10 @@
 import { isIP } from 'node:net';
 import { Cluster, Redis, ReplyError } from 'ioredis';
-import { invalid, messageOf, SeqError, show } from '../../base/errors.js';
-import { quoteName } from '../../base/quote.js';
-import { ExternalSystemError } from '../../daemon/exit.js';
-import { type Pair, parseKeyPair, parsePair, parseSourceKey, quotedOrPlaceholder } from './counters.js';
-import { patternOf, type RedisAddress, redisName, type RedisOptions } from './redis-options.js';
+import { invalid, messageOf, SeqError, show } from '../../base/errors.ts';
+import { quoteName } from '../../base/quote.ts';
+import { ExternalSystemError } from '../../daemon/exit.ts';
+import { type Pair, parseKeyPair, parsePair, parseSourceKey, quotedOrPlaceholder } from './counters.ts';
+import { patternOf, type RedisAddress, redisName, type RedisOptions } from './redis-options.ts';
 
 /** The COUNT hint of SCAN, which bounds how long each call blocks Redis. */
 const SCAN_COUNT = 2_000;

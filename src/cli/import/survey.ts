@@ -1,15 +1,15 @@
-import { SeqError, refusalOf } from '../../base/errors.js';
-import { ceilingCountMaxOf, SHARED_LEAD_RAISES } from '../../model/ceilings.js';
-import { contains, locate } from '../../model/geometry.js';
-import { toUid } from '../../model/ids.js';
-import { encodeKey, keySlotCountOf, locateKey, servedKeySlotsOf } from '../../model/keys.js';
-import type { RoutingTable } from '../../model/routing.js';
-import type { SetEntry, SetMap } from '../../model/sets.js';
-import type { ListSectionsResponse, SectionView } from '../../rpc/gen/seqsvr/v1/placement.js';
-import type { CounterName } from '../connect/connection.js';
-import { fetchSections, type ClusterSession } from '../connect/session.js';
-import { allSectionsOf, ceilingIn } from '../print/placement-rows.js';
-import { fetchSetReport } from '../set/survey.js';
+import { SeqError, refusalOf } from '../../base/errors.ts';
+import { ceilingCountMaxOf, SHARED_LEAD_RAISES } from '../../model/ceilings.ts';
+import { contains, locate } from '../../model/geometry.ts';
+import { toUid } from '../../model/ids.ts';
+import { encodeKey, keySlotCountOf, locateKey, servedKeySlotsOf } from '../../model/keys.ts';
+import type { RoutingTable } from '../../model/routing.ts';
+import type { SetEntry, SetMap } from '../../model/sets.ts';
+import type { ListSectionsResponse, SectionView } from '../../rpc/gen/seqsvr/v1/placement.ts';
+import type { CounterName } from '../connect/connection.ts';
+import { fetchSections, type ClusterSession } from '../connect/session.ts';
+import { allSectionsOf, ceilingIn } from '../print/placement-rows.ts';
+import { fetchSetReport } from '../set/survey.ts';
 
 /** The limits of signed 32-bit columns and of exact floating-point numbers. */
 const LIMITS = [

@@ -1,9 +1,9 @@
 import { pipeline } from 'node:stream';
 import { CsvError, parse } from 'csv-parse';
-import { invalid, SeqError, show } from '../../base/errors.js';
-import { quoteName } from '../../base/quote.js';
-import { LINE_CHARS_MAX } from '../../base/text-file.js';
-import { AlignedTable, beginsAlignedTable, EXPORT_ADVICE, rejectOtherLayouts } from './aligned-table.js';
+import { invalid, SeqError, show } from '../../base/errors.ts';
+import { quoteName } from '../../base/quote.ts';
+import { LINE_CHARS_MAX } from '../../base/text-file.ts';
+import { AlignedTable, beginsAlignedTable, EXPORT_ADVICE, rejectOtherLayouts } from './aligned-table.ts';
 import {
   type ImportColumns,
   columnsByName,
@@ -13,12 +13,12 @@ import {
   isHeader,
   isKnownHeader,
   SegmentRows,
-} from './columns.js';
-import { isName, type Pair, parseKeyPair, parsePair, quotedOrPlaceholder } from './counters.js';
-import { DamagedKeys } from './damaged-keys.js';
-import { type DoubtPolicy, raiseDoubt } from './doubts.js';
-import { decodeInput } from './input.js';
-import { isTypeLimit } from './number-column.js';
+} from './columns.ts';
+import { isName, type Pair, parseKeyPair, parsePair, quotedOrPlaceholder } from './counters.ts';
+import { DamagedKeys } from './damaged-keys.ts';
+import { type DoubtPolicy, raiseDoubt } from './doubts.ts';
+import { decodeInput } from './input.ts';
+import { isTypeLimit } from './number-column.ts';
 
 /** How much text is searched for the separator and for a header below a title. */
 const LOOK_AHEAD_CHARS = 65_536;

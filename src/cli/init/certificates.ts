@@ -1,13 +1,13 @@
 import { join } from 'node:path';
-import { SeqError } from '../../base/errors.js';
-import type { Random } from '../../base/random.js';
-import { readPemFile } from '../../daemon/tls-files.js';
-import { splitAddress } from '../../model/address.js';
-import { NODE_DAYS, validityFrom } from '../cert/lifetime.js';
-import type { KeyedCertificate } from '../cert/x509.js';
-import type { NewFile } from './host-bundle.js';
-import type { InitFile } from './configs.js';
-import { ROOTS } from '../cert/roots.js';
+import { SeqError } from '../../base/errors.ts';
+import type { Random } from '../../base/random.ts';
+import { readPemFile } from '../../daemon/tls-files.ts';
+import { splitAddress } from '../../model/address.ts';
+import { NODE_DAYS, validityFrom } from '../cert/lifetime.ts';
+import type { KeyedCertificate } from '../cert/x509.ts';
+import type { NewFile } from './host-bundle.ts';
+import type { InitFile } from './configs.ts';
+import { ROOTS } from '../cert/roots.ts';
 
 /** A CA lasts longer if that is needed for one renewal. */
 const CA_DAYS = 3_650;
@@ -40,7 +40,7 @@ export async function initTls(
       `with --tls a node must not be named ${ROOTS} or ${ADMIN}: these are folders of certificates; got ${taken.name}`,
     );
   // Loaded on demand, because only --tls needs the X.509 library.
-  const { makeCa, issueLeaf } = await import('../cert/x509.js');
+  const { makeCa, issueLeaf } = await import('../cert/x509.ts');
   const rootOf = (name: string): Promise<KeyedCertificate> =>
     makeCa({ name: `seqsvr-${name}`, validity: validityFrom(nowMs, Math.max(CA_DAYS, 2 * days)), random });
   const [callers, peers] = [await rootOf('callers'), await rootOf('peers')];
@@ -63,7 +63,7 @@ export async function nodeCertificates(
   nodes: readonly Pick<InitFile, 'name' | 'role' | 'address'>[],
   { callers, peers, random, nowMs, days = NODE_DAYS }: Roots & IssueOptions,
 ): Promise<NewFile[]> {
-  const { issueLeaf } = await import('../cert/x509.js');
+  const { issueLeaf } = await import('../cert/x509.ts');
   const files: NewFile[] = [];
   for (const { name, role, address } of nodes) {
     const hosts = [...new Set([splitAddress(address).host.replace(/^\[(.*)\]$/, '$1'), ...LOCAL_HOSTS])];

@@ -1,18 +1,18 @@
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
-import { type Clock, systemClock } from '../../base/clock.js';
-import { invalid, show } from '../../base/errors.js';
-import { resolveNodePath } from '../../base/paths.js';
-import { type Random, systemRandom } from '../../base/random.js';
-import { EXIT, RefusedError } from '../../daemon/exit.js';
-import { splitAddress } from '../../model/address.js';
-import { parseName, parseUid } from '../../model/ids.js';
-import { NODE_DAYS, requireDays } from '../cert/lifetime.js';
-import { defineNoun } from '../command.js';
-import { CONNECTION_OPTIONS, DRY_RUN, parseFormat, parseInteger } from '../connect/connection.js';
-import { contextFile, readContexts, writeContexts } from '../connect/contexts.js';
-import type { HostBundle, NewFile } from './host-bundle.js';
-import { ADMIN, initTls } from './certificates.js';
+import { type Clock, systemClock } from '../../base/clock.ts';
+import { invalid, show } from '../../base/errors.ts';
+import { resolveNodePath } from '../../base/paths.ts';
+import { type Random, systemRandom } from '../../base/random.ts';
+import { EXIT, RefusedError } from '../../daemon/exit.ts';
+import { splitAddress } from '../../model/address.ts';
+import { parseName, parseUid } from '../../model/ids.ts';
+import { NODE_DAYS, requireDays } from '../cert/lifetime.ts';
+import { defineNoun } from '../command.ts';
+import { CONNECTION_OPTIONS, DRY_RUN, parseFormat, parseInteger } from '../connect/connection.ts';
+import { contextFile, readContexts, writeContexts } from '../connect/contexts.ts';
+import type { HostBundle, NewFile } from './host-bundle.ts';
+import { ADMIN, initTls } from './certificates.ts';
 import {
   allocAddressFor,
   DATA_ROOT,
@@ -23,9 +23,9 @@ import {
   type NamedAddress,
   parseHost,
   TLS_ROOT,
-} from './configs.js';
-import { type Format, type Output, print } from '../print/output.js';
-import { ROOTS } from '../cert/roots.js';
+} from './configs.ts';
+import { type Format, type Output, print } from '../print/output.ts';
+import { ROOTS } from '../cert/roots.ts';
 
 /** The directory of seqsvr-backup.service in DATA_ROOT. */
 const BACKUP = 'backup';
@@ -226,7 +226,7 @@ async function bundlesOf(
   if (nodes.some(({ name }) => name === BACKUP))
     throw invalid(`with --release a node must not be named ${BACKUP}: that is the directory of the snapshots`);
   // Loaded on demand, because only --release needs the tar library.
-  return (await import('./host-bundle.js')).hostBundles(args.release, nodes, pems, args);
+  return (await import('./host-bundle.ts')).hostBundles(args.release, nodes, pems, args);
 }
 
 /** Returns a function that saves the operator's context. Throws RefusedError if the name is in use. */

@@ -1,16 +1,16 @@
 import { isIPv4, isIPv6 } from 'node:net';
 import { stringify } from 'yaml';
-import { invalid } from '../../base/errors.js';
-import { joinNodePath } from '../../base/paths.js';
-import { configError, examineConfig } from '../../config/config.js';
-import { unusableAddresses } from '../../config/warnings.js';
-import { type ConfigKey, keysOf } from '../../config/keys.js';
-import { CONFIG_SCHEMAS } from '../../config/schema.js';
-import type { TlsFiles } from '../../config/tls.js';
-import { isLoopback, splitAddress } from '../../model/address.js';
-import type { Geometry } from '../../model/geometry.js';
-import { parseName } from '../../model/ids.js';
-import { parseTarget } from '../connect/connection.js';
+import { invalid } from '../../base/errors.ts';
+import { joinNodePath } from '../../base/paths.ts';
+import { configError, examineConfig } from '../../config/config.ts';
+import { unusableAddresses } from '../../config/warnings.ts';
+import { type ConfigKey, keysOf } from '../../config/keys.ts';
+import { CONFIG_SCHEMAS } from '../../config/schema.ts';
+import type { TlsFiles } from '../../config/tls.ts';
+import { isLoopback, splitAddress } from '../../model/address.ts';
+import type { Geometry } from '../../model/geometry.ts';
+import { parseName } from '../../model/ids.ts';
+import { parseTarget } from '../connect/connection.ts';
 
 /** The offsets from a store's client port match those in deploy/config. */
 const PEER_PORT_OFFSET = 10;

@@ -2,10 +2,10 @@ import { createHash } from 'node:crypto';
 import { join, sep } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { unpackTar } from 'modern-tar';
-import { messageOf, SeqError } from '../../base/errors.js';
-import { readSmallFile } from '../../base/text-file.js';
-import type { TlsFiles } from '../../config/tls.js';
-import { splitAddress } from '../../model/address.js';
+import { messageOf, SeqError } from '../../base/errors.ts';
+import { readSmallFile } from '../../base/text-file.ts';
+import type { TlsFiles } from '../../config/tls.ts';
+import { splitAddress } from '../../model/address.ts';
 
 /** Where a release keeps its units and install scripts. */
 const SYSTEMD = 'deploy/systemd/';

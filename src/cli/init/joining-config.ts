@@ -1,10 +1,10 @@
 import { parse } from 'yaml';
-import { invalid, optional, SeqError } from '../../base/errors.js';
-import { parseConfig, type StoreConfig } from '../../config/config.js';
-import type { TlsFiles } from '../../config/tls.js';
-import { isLoopback } from '../../model/address.js';
-import type { Geometry } from '../../model/geometry.js';
-import type { StoreMember } from '../../rpc/gen/seqsvr/v1/admin.js';
+import { invalid, optional, SeqError } from '../../base/errors.ts';
+import { parseConfig, type StoreConfig } from '../../config/config.ts';
+import type { TlsFiles } from '../../config/tls.ts';
+import { isLoopback } from '../../model/address.ts';
+import type { Geometry } from '../../model/geometry.ts';
+import type { StoreMember } from '../../rpc/gen/seqsvr/v1/admin.ts';
 import {
   annotated,
   callerPortsFor,
@@ -16,7 +16,7 @@ import {
   requireValid,
   TLS_ROOT,
   tlsFilesOf,
-} from './configs.js';
+} from './configs.ts';
 
 /** The store for which a config is written. Absent values come from the template, the member list or the defaults. */
 export interface JoiningStore {

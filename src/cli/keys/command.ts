@@ -1,10 +1,10 @@
-import { SeqError, show } from '../../base/errors.js';
-import { EXIT } from '../../daemon/exit.js';
-import { reasonFor } from '../../model/audit-reason.js';
-import { DEFAULT_KEY_SLOT_COUNT, KEY_BUMP_MAX, KEY_SLOTS_MAX } from '../../model/keys.js';
-import { keySetOf } from '../../model/sets.js';
-import { type KeySections, PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
-import { defineCommand, defineNoun } from '../command.js';
+import { SeqError, show } from '../../base/errors.ts';
+import { EXIT } from '../../daemon/exit.ts';
+import { reasonFor } from '../../model/audit-reason.ts';
+import { DEFAULT_KEY_SLOT_COUNT, KEY_BUMP_MAX, KEY_SLOTS_MAX } from '../../model/keys.ts';
+import { keySetOf } from '../../model/sets.ts';
+import { type KeySections, PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.ts';
+import { defineCommand, defineNoun } from '../command.ts';
 import {
   CONNECTION_OPTIONS,
   type ConnectionArgs,
@@ -12,13 +12,13 @@ import {
   parseConnection,
   REASON,
   YES,
-} from '../connect/connection.js';
-import { print } from '../print/output.js';
-import { type TableColumn, renderTable } from '../print/table.js';
-import { fetchSections, fetchSetMap, withSession } from '../connect/session.js';
-import type { StoreFinder } from '../../admin/store-finder.js';
-import { confirm, printDryRun, type Streams } from '../print/terminal.js';
-import { WATCH_OPTIONS, watching } from '../connect/watch.js';
+} from '../connect/connection.ts';
+import { print } from '../print/output.ts';
+import { type TableColumn, renderTable } from '../print/table.ts';
+import { fetchSections, fetchSetMap, withSession } from '../connect/session.ts';
+import type { StoreFinder } from '../../admin/store-finder.ts';
+import { confirm, printDryRun, type Streams } from '../print/terminal.ts';
+import { WATCH_OPTIONS, watching } from '../connect/watch.ts';
 
 /** `seqctl keys ...` */
 export const keysCommand = defineNoun({

@@ -1,17 +1,17 @@
-import { SeqError } from '../../base/errors.js';
-import { EXIT } from '../../daemon/exit.js';
-import { parseName } from '../../model/ids.js';
-import { memberNamed } from '../../model/member-checks.js';
-import { AdminServiceService as Admin } from '../../rpc/gen/seqsvr/v1/admin.js';
-import { defineCommand, defineNoun } from '../command.js';
-import { type ConnectionArgs, DRY_RUN, parseConnection, WAITING_OPTIONS } from '../connect/connection.js';
-import { type CheckedGroup, checkGroup } from '../member/checks.js';
-import { print } from '../print/output.js';
-import { type TableColumn, renderTable } from '../print/table.js';
-import { type ClusterSession, withSession } from '../connect/session.js';
-import { leaderOf } from '../../admin/store-finder.js';
-import { printDryRun, type Streams } from '../print/terminal.js';
-import { WATCH_OPTIONS, watching } from '../connect/watch.js';
+import { SeqError } from '../../base/errors.ts';
+import { EXIT } from '../../daemon/exit.ts';
+import { parseName } from '../../model/ids.ts';
+import { memberNamed } from '../../model/member-checks.ts';
+import { AdminServiceService as Admin } from '../../rpc/gen/seqsvr/v1/admin.ts';
+import { defineCommand, defineNoun } from '../command.ts';
+import { type ConnectionArgs, DRY_RUN, parseConnection, WAITING_OPTIONS } from '../connect/connection.ts';
+import { type CheckedGroup, checkGroup } from '../member/checks.ts';
+import { print } from '../print/output.ts';
+import { type TableColumn, renderTable } from '../print/table.ts';
+import { type ClusterSession, withSession } from '../connect/session.ts';
+import { leaderOf } from '../../admin/store-finder.ts';
+import { printDryRun, type Streams } from '../print/terminal.ts';
+import { WATCH_OPTIONS, watching } from '../connect/watch.ts';
 
 const SEARCH_PAUSE_MS = 200;
 /** An election on slow disks takes several seconds. */

@@ -1,16 +1,16 @@
-import { sleep, systemClock } from '../../base/clock.js';
-import { formatAge, formatDuration, parseDurationMs } from '../../base/duration.js';
-import { SeqError } from '../../base/errors.js';
-import { parsePpm } from '../../config/fields.js';
-import { EXIT } from '../../daemon/exit.js';
-import { reasonFor } from '../../model/audit-reason.js';
-import { checkLeaseTerms, type LeaseTerms, waitMsOf } from '../../model/lease.js';
-import { checkWriteTimeout, stableAfterMsOf, writeTimeoutMsOf } from '../../model/stable.js';
-import { leaseTermsFromWire } from '../../rpc/codec/model.js';
-import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
-import type { LeaseTerms as WireLease } from '../../rpc/gen/seqsvr/v1/store.js';
-import type { Inspection } from '../../admin/cluster-health.js';
-import { defineCommand, defineNoun } from '../command.js';
+import { sleep, systemClock } from '../../base/clock.ts';
+import { formatAge, formatDuration, parseDurationMs } from '../../base/duration.ts';
+import { SeqError } from '../../base/errors.ts';
+import { parsePpm } from '../../config/fields.ts';
+import { EXIT } from '../../daemon/exit.ts';
+import { reasonFor } from '../../model/audit-reason.ts';
+import { checkLeaseTerms, type LeaseTerms, waitMsOf } from '../../model/lease.ts';
+import { checkWriteTimeout, stableAfterMsOf, writeTimeoutMsOf } from '../../model/stable.ts';
+import { leaseTermsFromWire } from '../../rpc/codec/model.ts';
+import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.ts';
+import type { LeaseTerms as WireLease } from '../../rpc/gen/seqsvr/v1/store.ts';
+import type { Inspection } from '../../admin/cluster-health.ts';
+import { defineCommand, defineNoun } from '../command.ts';
 import {
   CONNECTION_OPTIONS,
   type ConnectionArgs,
@@ -18,13 +18,13 @@ import {
   parseConnection,
   REASON,
   YES,
-} from '../connect/connection.js';
-import { withSession, fetchArbiter, type ClusterSession } from '../connect/session.js';
-import { print } from '../print/output.js';
-import { type CommittedLease, leaseText } from '../print/placement-rows.js';
-import type { StoreFinder } from '../../admin/store-finder.js';
-import { confirm, type Streams } from '../print/terminal.js';
-import { type ChangeArgs, requireSome } from '../connect/change.js';
+} from '../connect/connection.ts';
+import { withSession, fetchArbiter, type ClusterSession } from '../connect/session.ts';
+import { print } from '../print/output.ts';
+import { type CommittedLease, leaseText } from '../print/placement-rows.ts';
+import type { StoreFinder } from '../../admin/store-finder.ts';
+import { confirm, type Streams } from '../print/terminal.ts';
+import { type ChangeArgs, requireSome } from '../connect/change.ts';
 
 /** How long a lowering of the write timeout counts plain numbers. */
 const PLAIN_SAMPLE_MS = 500;

@@ -1,12 +1,12 @@
-import { SeqError } from '../../base/errors.js';
-import { type CheckedMember, memberNamed } from '../../model/member-checks.js';
-import { storeFaultOf } from '../../model/store-health.js';
-import type { StoreMember } from '../../rpc/gen/seqsvr/v1/admin.js';
-import { refuseAdd } from '../../store/state/membership-change.js';
-import { refusalError } from '../../store/state/result.js';
-import type { ClusterSession } from '../connect/session.js';
-import { leaderOf } from '../../admin/store-finder.js';
-import type { JoiningMember } from './target.js';
+import { SeqError } from '../../base/errors.ts';
+import { type CheckedMember, memberNamed } from '../../model/member-checks.ts';
+import { storeFaultOf } from '../../model/store-health.ts';
+import type { StoreMember } from '../../rpc/gen/seqsvr/v1/admin.ts';
+import { refuseAdd } from '../../store/state/membership-change.ts';
+import { refusalError } from '../../store/state/result.ts';
+import type { ClusterSession } from '../connect/session.ts';
+import { leaderOf } from '../../admin/store-finder.ts';
+import type { JoiningMember } from './target.ts';
 
 /** The longest wait for the leader to notice that a store has stopped. */
 const STOP_NOTICED_MS = 3_000;

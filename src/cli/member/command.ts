@@ -1,9 +1,9 @@
-import { SeqError } from '../../base/errors.js';
-import { EXIT } from '../../daemon/exit.js';
-import { parseName } from '../../model/ids.js';
-import { memberNamed, requirePromotable, requireRemovable } from '../../model/member-checks.js';
-import { AdminServiceService as Admin, type StoreMember } from '../../rpc/gen/seqsvr/v1/admin.js';
-import { defineCommand, defineNoun } from '../command.js';
+import { SeqError } from '../../base/errors.ts';
+import { EXIT } from '../../daemon/exit.ts';
+import { parseName } from '../../model/ids.ts';
+import { memberNamed, requirePromotable, requireRemovable } from '../../model/member-checks.ts';
+import { AdminServiceService as Admin, type StoreMember } from '../../rpc/gen/seqsvr/v1/admin.ts';
+import { defineCommand, defineNoun } from '../command.ts';
 import {
   type ConnectionArgs,
   DRY_RUN,
@@ -13,19 +13,19 @@ import {
   WAITING_OPTIONS,
   YES,
   parseTarget,
-} from '../connect/connection.js';
-import { checkAdd, checkChange, checkUpdate } from './checks.js';
-import { memberConfig } from './config.js';
-import { memberReplace } from './replace.js';
-import { MEMBER_COLUMNS, memberRow, printMember, promotionProgress } from './rows.js';
-import { reportStaleConfigs } from './stale-configs.js';
-import { fetchJoiningMember, type JoiningMember, type MemberArgs } from './target.js';
-import { print } from '../print/output.js';
-import { renderTable } from '../print/table.js';
-import { withSession } from '../connect/session.js';
-import { bestOf, leaderOf } from '../../admin/store-finder.js';
-import { confirm, printDryRun, type Streams } from '../print/terminal.js';
-import { WATCH_OPTIONS, watching } from '../connect/watch.js';
+} from '../connect/connection.ts';
+import { checkAdd, checkChange, checkUpdate } from './checks.ts';
+import { memberConfig } from './config.ts';
+import { memberReplace } from './replace.ts';
+import { MEMBER_COLUMNS, memberRow, printMember, promotionProgress } from './rows.ts';
+import { reportStaleConfigs } from './stale-configs.ts';
+import { fetchJoiningMember, type JoiningMember, type MemberArgs } from './target.ts';
+import { print } from '../print/output.ts';
+import { renderTable } from '../print/table.ts';
+import { withSession } from '../connect/session.ts';
+import { bestOf, leaderOf } from '../../admin/store-finder.ts';
+import { confirm, printDryRun, type Streams } from '../print/terminal.ts';
+import { WATCH_OPTIONS, watching } from '../connect/watch.ts';
 
 const NAME = { type: 'string', demandOption: true, describe: "Member name, as shown by 'member list'" } as const;
 

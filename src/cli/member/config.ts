@@ -1,15 +1,15 @@
 import { accessSync, constants, lstatSync, writeFileSync } from 'node:fs';
 import { dirname } from 'node:path';
-import { SeqError } from '../../base/errors.js';
-import { readTextFile } from '../../base/text-file.js';
-import { EXIT, RefusedError } from '../../daemon/exit.js';
-import type { ConnectionArgs } from '../connect/connection.js';
-import type { JoinedCluster, JoiningStore } from '../init/joining-config.js';
-import { print } from '../print/output.js';
-import { withSession } from '../connect/session.js';
-import { localShell } from '../print/shell.js';
-import { bestOf, type StoreFinder } from '../../admin/store-finder.js';
-import { printDryRun, type Streams } from '../print/terminal.js';
+import { SeqError } from '../../base/errors.ts';
+import { readTextFile } from '../../base/text-file.ts';
+import { EXIT, RefusedError } from '../../daemon/exit.ts';
+import type { ConnectionArgs } from '../connect/connection.ts';
+import type { JoinedCluster, JoiningStore } from '../init/joining-config.ts';
+import { print } from '../print/output.ts';
+import { withSession } from '../connect/session.ts';
+import { localShell } from '../print/shell.ts';
+import { bestOf, type StoreFinder } from '../../admin/store-finder.ts';
+import { printDryRun, type Streams } from '../print/terminal.ts';
 
 /** `seqctl member config NAME` writes the config of a joining store. Throws RefusedError if the file exists. */
 export async function memberConfig(
@@ -22,7 +22,7 @@ export async function memberConfig(
   streams: Streams,
 ): Promise<number> {
   // Loaded on demand, because only this subcommand needs the config schema.
-  const { joiningConfig, storeConfigOf } = await import('../init/joining-config.js');
+  const { joiningConfig, storeConfigOf } = await import('../init/joining-config.ts');
   const { name, from, out } = args;
   const { output } = streams;
   const template = from === undefined ? undefined : { file: from, text: readTextFile(from, 'config file') };

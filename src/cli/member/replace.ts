@@ -1,19 +1,19 @@
-import { SeqError } from '../../base/errors.js';
-import { EXIT } from '../../daemon/exit.js';
-import { parseName } from '../../model/ids.js';
+import { SeqError } from '../../base/errors.ts';
+import { EXIT } from '../../daemon/exit.ts';
+import { parseName } from '../../model/ids.ts';
 import {
   AdminServiceService as Admin,
   type RejoinRequest,
   type StoreMember,
   type StoreStatus,
-} from '../../rpc/gen/seqsvr/v1/admin.js';
-import { type ClusterSession, withSession } from '../connect/session.js';
-import { confirm, printDryRun, type Streams } from '../print/terminal.js';
-import { checkAdd } from './checks.js';
-import { printMember, promotionProgress } from './rows.js';
-import { reportStaleConfigs } from './stale-configs.js';
-import { fetchJoiningMember, type JoiningMember, type MemberArgs, requireSameCluster, storeOf } from './target.js';
-import { parseTarget } from '../connect/connection.js';
+} from '../../rpc/gen/seqsvr/v1/admin.ts';
+import { type ClusterSession, withSession } from '../connect/session.ts';
+import { confirm, printDryRun, type Streams } from '../print/terminal.ts';
+import { checkAdd } from './checks.ts';
+import { printMember, promotionProgress } from './rows.ts';
+import { reportStaleConfigs } from './stale-configs.ts';
+import { fetchJoiningMember, type JoiningMember, type MemberArgs, requireSameCluster, storeOf } from './target.ts';
+import { parseTarget } from '../connect/connection.ts';
 
 /** The polling interval while a store restarts to rejoin. */
 const POLL_EVERY_MS = 250;

@@ -1,11 +1,11 @@
-import { EXIT } from '../../daemon/exit.js';
-import { type StoreFault, storeFaultOf } from '../../model/store-health.js';
-import type { GetStatusResponse, StoreMember } from '../../rpc/gen/seqsvr/v1/admin.js';
-import type { ConnectionArgs } from '../connect/connection.js';
-import { print } from '../print/output.js';
-import { type TableColumn, renderTable } from '../print/table.js';
-import type { ClusterSession } from '../connect/session.js';
-import type { Streams } from '../print/terminal.js';
+import { EXIT } from '../../daemon/exit.ts';
+import { type StoreFault, storeFaultOf } from '../../model/store-health.ts';
+import type { GetStatusResponse, StoreMember } from '../../rpc/gen/seqsvr/v1/admin.ts';
+import type { ConnectionArgs } from '../connect/connection.ts';
+import { print } from '../print/output.ts';
+import { type TableColumn, renderTable } from '../print/table.ts';
+import type { ClusterSession } from '../connect/session.ts';
+import type { Streams } from '../print/terminal.ts';
 
 /** This many digits of a UUID distinguish the data directories of one set. */
 const UUID_SHOWN = 8;

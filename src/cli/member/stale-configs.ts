@@ -1,12 +1,12 @@
-import { systemClock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import type { StoreMember } from '../../rpc/gen/seqsvr/v1/admin.js';
-import type { NodeAnswer } from '../../admin/cluster-health.js';
-import { adminAddressOf, requestDebugPage, textOf } from '../connect/admin-client.js';
-import { ATTEMPT_LIMIT_MS } from '../../admin/cluster-search.js';
-import { type ConnectionArgs, withinTimeout } from '../connect/connection.js';
-import { inspect } from '../connect/session.js';
-import type { Streams } from '../print/terminal.js';
+import { systemClock } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import type { StoreMember } from '../../rpc/gen/seqsvr/v1/admin.ts';
+import type { NodeAnswer } from '../../admin/cluster-health.ts';
+import { adminAddressOf, requestDebugPage, textOf } from '../connect/admin-client.ts';
+import { ATTEMPT_LIMIT_MS } from '../../admin/cluster-search.ts';
+import { type ConnectionArgs, withinTimeout } from '../connect/connection.ts';
+import { inspect } from '../connect/session.ts';
+import type { Streams } from '../print/terminal.ts';
 
 /** The time for finding the nodes whose config names a former member. */
 const SEARCH_LIMIT_MS = 2_000;

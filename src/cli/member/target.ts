@@ -1,7 +1,7 @@
-import { SeqError } from '../../base/errors.js';
-import type { GetStatusResponse, StoreStatus } from '../../rpc/gen/seqsvr/v1/admin.js';
-import type { ConnectionArgs } from '../connect/connection.js';
-import type { ClusterSession } from '../connect/session.js';
+import { SeqError } from '../../base/errors.ts';
+import type { GetStatusResponse, StoreStatus } from '../../rpc/gen/seqsvr/v1/admin.ts';
+import type { ConnectionArgs } from '../connect/connection.ts';
+import type { ClusterSession } from '../connect/session.ts';
 
 export type MemberArgs = ConnectionArgs & { readonly name: string; readonly isDryRun: boolean };
 

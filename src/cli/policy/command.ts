@@ -1,9 +1,9 @@
-import { optional } from '../../base/errors.js';
-import { EXIT } from '../../daemon/exit.js';
-import { reasonFor } from '../../model/audit-reason.js';
-import { parsePolicy, type Policy } from '../../model/policy.js';
-import { policyFromWire } from '../../rpc/codec/model.js';
-import { defineCommand, defineNoun } from '../command.js';
+import { optional } from '../../base/errors.ts';
+import { EXIT } from '../../daemon/exit.ts';
+import { reasonFor } from '../../model/audit-reason.ts';
+import { parsePolicy, type Policy } from '../../model/policy.ts';
+import { policyFromWire } from '../../rpc/codec/model.ts';
+import { defineCommand, defineNoun } from '../command.ts';
 import {
   CONNECTION_OPTIONS,
   type ConnectionArgs,
@@ -12,12 +12,12 @@ import {
   parseInteger,
   REASON,
   YES,
-} from '../connect/connection.js';
-import { withSession, fetchArbiter, setPolicy } from '../connect/session.js';
-import { print } from '../print/output.js';
-import { policyText } from '../print/placement-rows.js';
-import { confirm, type Streams } from '../print/terminal.js';
-import { type ChangeArgs, requireSome } from '../connect/change.js';
+} from '../connect/connection.ts';
+import { withSession, fetchArbiter, setPolicy } from '../connect/session.ts';
+import { print } from '../print/output.ts';
+import { policyText } from '../print/placement-rows.ts';
+import { confirm, type Streams } from '../print/terminal.ts';
+import { type ChangeArgs, requireSome } from '../connect/change.ts';
 
 /** `seqctl policy ...` */
 export const policyCommand = defineNoun({

@@ -1,5 +1,5 @@
-import type { Health } from '../../admin/cluster-health.js';
-import { EXIT } from '../../daemon/exit.js';
+import type { Health } from '../../admin/cluster-health.ts';
+import { EXIT } from '../../daemon/exit.ts';
 
 /** Maps health to an exit code. Both 'unavailable' and 'unknown' count as unreachable. */
 export function exitOfHealth(health: Health): number {

@@ -1,11 +1,11 @@
 import { createRequire } from 'node:module';
 import { styleText } from 'node:util';
 import type * as Yaml from 'yaml';
-import type { SeqError } from '../../base/errors.js';
-import { escapeUnits } from '../../base/quote.js';
-import { withUser } from '../../daemon/exit.js';
-import { showVersion, type Version } from '../../model/version.js';
-import { withJournalPriority } from '../../telemetry/journal.js';
+import type { SeqError } from '../../base/errors.ts';
+import { escapeUnits } from '../../base/quote.ts';
+import { withUser } from '../../daemon/exit.ts';
+import { showVersion, type Version } from '../../model/version.ts';
+import { withJournalPriority } from '../../telemetry/journal.ts';
 
 /** Results go to stdout, and diagnostics go to stderr. */
 export interface Output {

@@ -1,12 +1,12 @@
-import { formatAge, formatDuration } from '../../base/duration.js';
-import { optional, SeqError, show } from '../../base/errors.js';
-import { SEQ_MAX } from '../../model/ids.js';
-import type { LeaseTerms } from '../../model/lease.js';
-import type { Policy } from '../../model/policy.js';
-import type { Geometry } from '../../rpc/gen/seqsvr/v1/common.js';
-import type { AllocView, ListSectionsResponse, PlannedMove, SectionView } from '../../rpc/gen/seqsvr/v1/placement.js';
-import { rangeText } from './output.js';
-import { type TableColumn } from './table.js';
+import { formatAge, formatDuration } from '../../base/duration.ts';
+import { optional, SeqError, show } from '../../base/errors.ts';
+import { SEQ_MAX } from '../../model/ids.ts';
+import type { LeaseTerms } from '../../model/lease.ts';
+import type { Policy } from '../../model/policy.ts';
+import type { Geometry } from '../../rpc/gen/seqsvr/v1/common.ts';
+import type { AllocView, ListSectionsResponse, PlannedMove, SectionView } from '../../rpc/gen/seqsvr/v1/placement.ts';
+import { rangeText } from './output.ts';
+import { type TableColumn } from './table.ts';
 
 /** One row of `seqctl section list`, which covers adjacent sections with equal values. */
 export interface SectionRow {

@@ -1,6 +1,6 @@
 // Commands that must start quickly avoid this module, because string-width takes 25 ms to load.
 import stringWidth from 'string-width';
-import type { Format } from './output.js';
+import type { Format } from './output.ts';
 
 /** Three spaces between columns, as in kubectl, keep values that contain a space readable. */
 const GAP = '   ';

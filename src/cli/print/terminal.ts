@@ -1,7 +1,7 @@
 import { createInterface } from 'node:readline';
-import { SeqError } from '../../base/errors.js';
-import { EXIT, RefusedError } from '../../daemon/exit.js';
-import { escapeControls, type Format, type Output, print } from './output.js';
+import { SeqError } from '../../base/errors.ts';
+import { EXIT, RefusedError } from '../../daemon/exit.ts';
+import { escapeControls, type Format, type Output, print } from './output.ts';
 
 /** The input and output of a command, like kubectl's IOStreams. */
 export interface Streams {

@@ -1,10 +1,10 @@
-import { budgetOf, isoTime, systemClock } from '../../base/clock.js';
-import { messageOf, SeqError, show } from '../../base/errors.js';
-import { quote } from '../../base/quote.js';
-import { EXIT } from '../../daemon/exit.js';
-import { contains, locate } from '../../model/geometry.js';
-import type { Uid } from '../../model/ids.js';
-import { encodeKey, locateKey, servedKeySlotsOf } from '../../model/keys.js';
+import { budgetOf, isoTime, systemClock } from '../../base/clock.ts';
+import { messageOf, SeqError, show } from '../../base/errors.ts';
+import { quote } from '../../base/quote.ts';
+import { EXIT } from '../../daemon/exit.ts';
+import { contains, locate } from '../../model/geometry.ts';
+import type { Uid } from '../../model/ids.ts';
+import { encodeKey, locateKey, servedKeySlotsOf } from '../../model/keys.ts';
 import {
   type KeyRouteRow,
   keyRouteRowsOf,
@@ -12,20 +12,20 @@ import {
   routeRowsOf,
   RoutingIndex,
   type RoutingTable,
-} from '../../model/routing.js';
-import { keySetOf, setOf } from '../../model/sets.js';
-import { showVersion } from '../../model/version.js';
-import { versionToWire } from '../../rpc/codec/model.js';
-import type { Version } from '../../rpc/gen/seqsvr/v1/common.js';
+} from '../../model/routing.ts';
+import { keySetOf, setOf } from '../../model/sets.ts';
+import { showVersion } from '../../model/version.ts';
+import { versionToWire } from '../../rpc/codec/model.ts';
+import type { Version } from '../../rpc/gen/seqsvr/v1/common.ts';
 import {
   type GetArbiterResponse,
   type ListSectionsResponse,
   PlacementServiceService as Placement,
   type RouteChange,
   type RouteStep,
-} from '../../rpc/gen/seqsvr/v1/placement.js';
-import { fetchTable } from '../../admin/cluster-search.js';
-import { defineCommand, defineNoun } from '../command.js';
+} from '../../rpc/gen/seqsvr/v1/placement.ts';
+import { fetchTable } from '../../admin/cluster-search.ts';
+import { defineCommand, defineNoun } from '../command.ts';
 import {
   CONNECTION_OPTIONS,
   type ConnectionArgs,
@@ -34,7 +34,7 @@ import {
   parseCounterArgs,
   parseInteger,
   type CounterName,
-} from '../connect/connection.js';
+} from '../connect/connection.ts';
 import {
   withSession,
   type ClusterSession,
@@ -42,9 +42,9 @@ import {
   fetchArbiter,
   fetchSections,
   fetchSetMap,
-} from '../connect/session.js';
-import { type Output, print, rangeText } from '../print/output.js';
-import { type TableColumn, renderTable } from '../print/table.js';
+} from '../connect/session.ts';
+import { type Output, print, rangeText } from '../print/output.ts';
+import { type TableColumn, renderTable } from '../print/table.ts';
 import {
   allocRow,
   type AllocRow,
@@ -53,10 +53,10 @@ import {
   sectionRow,
   type SectionRow,
   uidsText,
-} from '../print/placement-rows.js';
-import type { StoreFinder } from '../../admin/store-finder.js';
-import type { Streams } from '../print/terminal.js';
-import { WATCH_OPTIONS, watching } from '../connect/watch.js';
+} from '../print/placement-rows.ts';
+import type { StoreFinder } from '../../admin/store-finder.ts';
+import type { Streams } from '../print/terminal.ts';
+import { WATCH_OPTIONS, watching } from '../connect/watch.ts';
 
 /** How long `route explain` waits for the leader. The routing table alone provides most of the answer. */
 const LEADER_LIMIT_MS = 2_000;

@@ -1,15 +1,15 @@
-import { SeqError } from '../../base/errors.js';
-import { EXIT } from '../../daemon/exit.js';
-import { reasonFor } from '../../model/audit-reason.js';
-import { parseAllocId } from '../../model/ids.js';
-import { showVersion } from '../../model/version.js';
-import { geometryFromWire } from '../../rpc/codec/model.js';
+import { SeqError } from '../../base/errors.ts';
+import { EXIT } from '../../daemon/exit.ts';
+import { reasonFor } from '../../model/audit-reason.ts';
+import { parseAllocId } from '../../model/ids.ts';
+import { showVersion } from '../../model/version.ts';
+import { geometryFromWire } from '../../rpc/codec/model.ts';
 import {
   type ListSectionsResponse,
   PlacementServiceService as Placement,
   type PlannedMove,
-} from '../../rpc/gen/seqsvr/v1/placement.js';
-import { defineCommand, defineNoun } from '../command.js';
+} from '../../rpc/gen/seqsvr/v1/placement.ts';
+import { defineCommand, defineNoun } from '../command.ts';
 import {
   type ConnectionArgs,
   DRY_RUN,
@@ -19,9 +19,9 @@ import {
   WAIT_DEFAULT,
   WAITING_OPTIONS,
   YES,
-} from '../connect/connection.js';
-import { print, rangeText } from '../print/output.js';
-import { renderTable } from '../print/table.js';
+} from '../connect/connection.ts';
+import { print, rangeText } from '../print/output.ts';
+import { renderTable } from '../print/table.ts';
 import {
   allSectionsOf,
   MOVE_COLUMNS,
@@ -31,10 +31,10 @@ import {
   progressOf,
   SECTION_COLUMNS,
   sectionRow,
-} from '../print/placement-rows.js';
-import { fetchSections, type ClusterSession, withSession } from '../connect/session.js';
-import { confirm, printDryRun, type Streams } from '../print/terminal.js';
-import { WATCH_OPTIONS, watching } from '../connect/watch.js';
+} from '../print/placement-rows.ts';
+import { fetchSections, type ClusterSession, withSession } from '../connect/session.ts';
+import { confirm, printDryRun, type Streams } from '../print/terminal.ts';
+import { WATCH_OPTIONS, watching } from '../connect/watch.ts';
 
 const PLAN = {
   type: 'boolean',

@@ -1,12 +1,12 @@
-import { type Clock, isoTime, sleep, systemClock } from '../../base/clock.js';
-import { formatDuration, parseDurationMs } from '../../base/duration.js';
-import { SeqError, show } from '../../base/errors.js';
-import type { Counter, CurrentSeq } from '../../client/client.js';
-import { EXIT, headline } from '../../daemon/exit.js';
-import { parseCount, SEQ_MAX } from '../../model/ids.js';
-import { RANGE_COUNT_MAX, STABLE_WAIT_MAX_MS } from '../../model/operation.js';
-import { SAMPLE_MAX_MS } from '../../service/call-sampler.js';
-import { defineCommand, defineNoun } from '../command.js';
+import { type Clock, isoTime, sleep, systemClock } from '../../base/clock.ts';
+import { formatDuration, parseDurationMs } from '../../base/duration.ts';
+import { SeqError, show } from '../../base/errors.ts';
+import type { Counter, CurrentSeq } from '../../client/client.ts';
+import { EXIT, headline } from '../../daemon/exit.ts';
+import { parseCount, SEQ_MAX } from '../../model/ids.ts';
+import { RANGE_COUNT_MAX, STABLE_WAIT_MAX_MS } from '../../model/operation.ts';
+import { SAMPLE_MAX_MS } from '../../service/call-sampler.ts';
+import { defineCommand, defineNoun } from '../command.ts';
 import {
   CONNECTION_OPTIONS,
   type ConnectionFlags,
@@ -18,9 +18,9 @@ import {
   parseDecodedKey,
   parseUidArgument,
   parseInteger,
-} from '../connect/connection.js';
-import { type Format, isHumanReadable, type Output, print, printOutage, printStreamed } from '../print/output.js';
-import { counterOf, withSession } from '../connect/session.js';
+} from '../connect/connection.ts';
+import { type Format, isHumanReadable, type Output, print, printOutage, printStreamed } from '../print/output.ts';
+import { counterOf, withSession } from '../connect/session.ts';
 
 /** Each poll costs a call, and a reader gains nothing from faster updates. */
 const POLL_EVERY_MIN_MS = 50;
@@ -164,7 +164,7 @@ export const seqCommand = defineNoun({
             `--wait must be at most ${formatDuration(STABLE_WAIT_MAX_MS)}, got ${args.wait}`,
           );
         const token = args.afterToken === undefined ? undefined : parseSeqText('--after-token', args.afterToken);
-        const { parseSentAtMs, seqStable } = await import('./stable.js');
+        const { parseSentAtMs, seqStable } = await import('./stable.ts');
         const sentAtMs = args.sent === undefined ? undefined : parseSentAtMs(args.sent, systemClock.now().wallMs);
         return seqStable(
           { ...parseCounterArgs(args), after: parseSeqText('--after', args.after), waitMs, token, sentAtMs },
@@ -194,7 +194,7 @@ export const seqCommand = defineNoun({
           flags.uid === undefined && flags.key === undefined
             ? { ...parseConnection({ ...flags, key: flags['tls-key'] }), counter: undefined }
             : parseCounterArgs(flags);
-        const { seqBusiest } = await import('./busiest.js');
+        const { seqBusiest } = await import('./busiest.ts');
         return seqBusiest({ ...connection, forMs, count: parseLineCount(args.count) }, output);
       },
     }),

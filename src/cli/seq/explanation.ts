@@ -1,17 +1,17 @@
-import { budgetOf, sleep, systemClock } from '../../base/clock.js';
-import { refusalOf, SeqError } from '../../base/errors.js';
-import type { ClientCore } from '../../client/core.js';
-import type { Target } from '../../client/routing/table.js';
-import { DELAYS_KEPT_MS, SLOW_WRITE_MS } from '../../model/stable.js';
-import type { Channel } from '../../rpc/client/channel.js';
-import type { ChannelPool } from '../../rpc/client/channel-pool.js';
+import { budgetOf, sleep, systemClock } from '../../base/clock.ts';
+import { refusalOf, SeqError } from '../../base/errors.ts';
+import type { ClientCore } from '../../client/core.ts';
+import type { Target } from '../../client/routing/table.ts';
+import { DELAYS_KEPT_MS, SLOW_WRITE_MS } from '../../model/stable.ts';
+import type { Channel } from '../../rpc/client/channel.ts';
+import type { ChannelPool } from '../../rpc/client/channel-pool.ts';
 import {
   type ExplainCounterRequest,
   type ExplainCounterResponse,
   InspectServiceService as Inspect,
-} from '../../rpc/gen/seqsvr/v1/inspect.js';
-import { setOf } from '../connect/client-core.js';
-import type { CounterName } from '../connect/connection.js';
+} from '../../rpc/gen/seqsvr/v1/inspect.ts';
+import { setOf } from '../connect/client-core.ts';
+import type { CounterName } from '../connect/connection.ts';
 
 /** A dead node may delay the command by at most this long. */
 const CALL_LIMIT_MS = 1_500;

@@ -1,16 +1,16 @@
-import { type Clock, isoTime, sleep, systemClock, wallMsOf } from '../../base/clock.js';
-import { formatDuration } from '../../base/duration.js';
-import { invalid, SeqError, show } from '../../base/errors.js';
-import type { Counter } from '../../client/client.js';
-import { CounterHandle } from '../../client/counter.js';
-import { EXIT } from '../../daemon/exit.js';
-import { parseKey } from '../../model/keys.js';
-import { DELAYS_KEPT_MS } from '../../model/stable.js';
-import type { CounterArgs } from '../connect/connection.js';
-import { type ClusterSession, withSession } from '../connect/session.js';
-import { isHumanReadable, type Output, print } from '../print/output.js';
-import { fetchExplanations } from './explanation.js';
-import { judge, SENT_TOLERANCE_MS, verdictLines, verdictOf } from './verdict.js';
+import { type Clock, isoTime, sleep, systemClock, wallMsOf } from '../../base/clock.ts';
+import { formatDuration } from '../../base/duration.ts';
+import { invalid, SeqError, show } from '../../base/errors.ts';
+import type { Counter } from '../../client/client.ts';
+import { CounterHandle } from '../../client/counter.ts';
+import { EXIT } from '../../daemon/exit.ts';
+import { parseKey } from '../../model/keys.ts';
+import { DELAYS_KEPT_MS } from '../../model/stable.ts';
+import type { CounterArgs } from '../connect/connection.ts';
+import { type ClusterSession, withSession } from '../connect/session.ts';
+import { isHumanReadable, type Output, print } from '../print/output.ts';
+import { fetchExplanations } from './explanation.ts';
+import { judge, SENT_TOLERANCE_MS, verdictLines, verdictOf } from './verdict.ts';
 
 /** The longest that the verdict may take. Before a wait, it gets at most half of the time that the wait leaves. */
 const VERDICT_LIMIT_MS = 3_000;

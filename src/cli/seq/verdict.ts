@@ -1,9 +1,9 @@
-import { formatAge } from '../../base/duration.js';
-import { quote } from '../../base/quote.js';
-import { DELAYS_KEPT_MS, SLOW_WRITE_MS } from '../../model/stable.js';
-import type { ExplainCounterResponse, ExplainedReservation } from '../../rpc/gen/seqsvr/v1/inspect.js';
-import type { CounterName } from '../connect/connection.js';
-import type { Explanations } from './explanation.js';
+import { formatAge } from '../../base/duration.ts';
+import { quote } from '../../base/quote.ts';
+import { DELAYS_KEPT_MS, SLOW_WRITE_MS } from '../../model/stable.ts';
+import type { ExplainCounterResponse, ExplainedReservation } from '../../rpc/gen/seqsvr/v1/inspect.ts';
+import type { CounterName } from '../connect/connection.ts';
+import type { Explanations } from './explanation.ts';
 
 const PAGE = 'docs/late-messages.md';
 /** How far the time of a message may lie outside a delay. */

@@ -2,13 +2,13 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { invalid, show } from '../../base/errors.js';
-import { setUpHeap } from '../../daemon/heap.js';
-import { parseStopLimitMs } from '../../daemon/stop-limits.js';
-import { DEFAULT_JUMP_RATE } from '../../model/jump.js';
-import { defineNoun } from '../command.js';
-import { DEFAULT_PORT, parseInteger } from '../connect/connection.js';
-import { PROCESS_OPTIONS } from '../start/command.js';
+import { invalid, show } from '../../base/errors.ts';
+import { setUpHeap } from '../../daemon/heap.ts';
+import { parseStopLimitMs } from '../../daemon/stop-limits.ts';
+import { DEFAULT_JUMP_RATE } from '../../model/jump.ts';
+import { defineNoun } from '../command.ts';
+import { DEFAULT_PORT, parseInteger } from '../connect/connection.ts';
+import { PROCESS_OPTIONS } from '../start/command.ts';
 
 const TEXT = { type: 'string', requiresArg: true } as const;
 
@@ -80,13 +80,13 @@ export const serveCommand = defineNoun({
     const stopRequest = args.stopOnStdinClose ? stdinClosed() : undefined;
     // Set the V8 flags BEFORE the modules of the node are loaded.
     setUpHeap();
-    const config = await (await import('./config.js')).singleNodeConfig(flags);
+    const config = await (await import('./config.ts')).singleNodeConfig(flags);
     const picksPort = [port, args.redisPort, args.adminPort, args.httpPort].map(Number).includes(0);
     const onReady = picksPort ? (bound: object) => output.out(`${JSON.stringify(bound)}\n`) : undefined;
-    const { serve } = await import('../../daemon/start.js');
+    const { serve } = await import('../../daemon/start.ts');
     // With --stop-on-stdin-close, stdin is taken.
     const canAsk = terminal.isInteractive && stopRequest === undefined;
-    const askToCreate = canAsk ? (await import('./question.js')).askToCreate : undefined;
+    const askToCreate = canAsk ? (await import('./question.ts')).askToCreate : undefined;
     return serve({ ...config, onReady, askToCreate }, { logLevel: args.logLevel, stopLimitMs, stopRequest });
   },
 });

@@ -1,7 +1,7 @@
 import { spawnSync } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { createInterface } from 'node:readline';
-import { NO_CLUSTER } from '../../model/no-cluster.js';
+import { NO_CLUSTER } from '../../model/no-cluster.ts';
 
 const QUESTION =
   `\n${NO_CLUSTER}.\n` +

@@ -1,12 +1,12 @@
-import { SeqError, show } from '../../base/errors.js';
-import { EXIT, RefusedError } from '../../daemon/exit.js';
-import { splitAddress } from '../../model/address.js';
-import { reasonFor } from '../../model/audit-reason.js';
-import { parseName } from '../../model/ids.js';
-import { keySetOf, type SetEntry, type SetMap } from '../../model/sets.js';
-import { setMapFromWire, setMapToWire } from '../../rpc/codec/model.js';
-import { type KeySections, PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
-import { defineCommand, defineNoun } from '../command.js';
+import { SeqError, show } from '../../base/errors.ts';
+import { EXIT, RefusedError } from '../../daemon/exit.ts';
+import { splitAddress } from '../../model/address.ts';
+import { reasonFor } from '../../model/audit-reason.ts';
+import { parseName } from '../../model/ids.ts';
+import { keySetOf, type SetEntry, type SetMap } from '../../model/sets.ts';
+import { setMapFromWire, setMapToWire } from '../../rpc/codec/model.ts';
+import { type KeySections, PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.ts';
+import { defineCommand, defineNoun } from '../command.ts';
 import {
   CONNECTION_OPTIONS,
   type ConnectionArgs,
@@ -14,15 +14,15 @@ import {
   parseConnection,
   REASON,
   YES,
-} from '../connect/connection.js';
-import { print } from '../print/output.js';
-import { type TableColumn, renderTable } from '../print/table.js';
-import { fetchArbiter, fetchSections, fetchSetMap, withSession } from '../connect/session.js';
-import { isSameMap, planSetAdd, type SetAddInput, type SetChange } from './plan.js';
-import { fetchSetReport, forEachSet, setLimitMsOf, surveySets } from './survey.js';
-import type { StoreFinder } from '../../admin/store-finder.js';
-import { confirm, type Streams } from '../print/terminal.js';
-import { WATCH_OPTIONS, watching } from '../connect/watch.js';
+} from '../connect/connection.ts';
+import { print } from '../print/output.ts';
+import { type TableColumn, renderTable } from '../print/table.ts';
+import { fetchArbiter, fetchSections, fetchSetMap, withSession } from '../connect/session.ts';
+import { isSameMap, planSetAdd, type SetAddInput, type SetChange } from './plan.ts';
+import { fetchSetReport, forEachSet, setLimitMsOf, surveySets } from './survey.ts';
+import type { StoreFinder } from '../../admin/store-finder.ts';
+import { confirm, type Streams } from '../print/terminal.ts';
+import { WATCH_OPTIONS, watching } from '../connect/watch.ts';
 
 /** How often to try when the map is changed concurrently. */
 const ATTEMPTS_MAX = 3;

@@ -1,5 +1,5 @@
-import { invalid } from '../../base/errors.js';
-import { foundingMismatch, foundingOf } from '../../model/identity.js';
+import { invalid } from '../../base/errors.ts';
+import { foundingMismatch, foundingOf } from '../../model/identity.ts';
 import {
   checkSetChange,
   NO_FOUNDING_ID,
@@ -9,7 +9,7 @@ import {
   SEEDS_MAX,
   type SetEntry,
   type SetMap,
-} from '../../model/sets.js';
+} from '../../model/sets.ts';
 
 type UidRange = Pick<SetEntry, 'firstUid' | 'lastUid'>;
 

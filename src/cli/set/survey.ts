@@ -1,12 +1,12 @@
-import { invalid, SeqError } from '../../base/errors.js';
-import { servedKeySlotsOf } from '../../model/keys.js';
-import type { RoutingTable } from '../../model/routing.js';
-import { NO_SETS, type SetEntry } from '../../model/sets.js';
-import { setMapFromWire, tableFromWire } from '../../rpc/codec/model.js';
-import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
-import { RouteServiceService as Route } from '../../rpc/gen/seqsvr/v1/seq.js';
-import { bestOf, type StoreFinder } from '../../admin/store-finder.js';
-import type { SetAnswer, SetReport } from './plan.js';
+import { invalid, SeqError } from '../../base/errors.ts';
+import { servedKeySlotsOf } from '../../model/keys.ts';
+import type { RoutingTable } from '../../model/routing.ts';
+import { NO_SETS, type SetEntry } from '../../model/sets.ts';
+import { setMapFromWire, tableFromWire } from '../../rpc/codec/model.ts';
+import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.ts';
+import { RouteServiceService as Route } from '../../rpc/gen/seqsvr/v1/seq.ts';
+import { bestOf, type StoreFinder } from '../../admin/store-finder.ts';
+import type { SetAnswer, SetReport } from './plan.ts';
 
 /** The shortest timeout for one set, and its share of the remaining time if that is more. */
 const SET_LIMIT_MIN_MS = 3_000;

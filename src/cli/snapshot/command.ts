@@ -1,10 +1,10 @@
 import { resolve } from 'node:path';
-import { systemClock } from '../../base/clock.js';
-import { parseDurationMs } from '../../base/duration.js';
-import { invalid } from '../../base/errors.js';
-import { EXIT } from '../../daemon/exit.js';
-import { countsOf, readSnapshotFile, stateOf } from '../../store/snapshot/file.js';
-import { defineCommand, defineNoun } from '../command.js';
+import { systemClock } from '../../base/clock.ts';
+import { parseDurationMs } from '../../base/duration.ts';
+import { invalid } from '../../base/errors.ts';
+import { EXIT } from '../../daemon/exit.ts';
+import { countsOf, readSnapshotFile, stateOf } from '../../store/snapshot/file.ts';
+import { defineCommand, defineNoun } from '../command.ts';
 import {
   CONNECTION_OPTIONS,
   IGNORE_NODES,
@@ -13,10 +13,10 @@ import {
   parseConnection,
   parseFormat,
   parseInteger,
-} from '../connect/connection.js';
-import { type Format, type Output, print } from '../print/output.js';
-import type { RestoreArgs } from './restore.js';
-import { snapshotSummary, snapshotSave, snapshotTable } from './save.js';
+} from '../connect/connection.ts';
+import { type Format, type Output, print } from '../print/output.ts';
+import type { RestoreArgs } from './restore.ts';
+import { snapshotSummary, snapshotSave, snapshotTable } from './save.ts';
 
 const FILE = { type: 'string', demandOption: true, describe: 'Snapshot file' } as const;
 const TEXT = { type: 'string', requiresArg: true } as const;
@@ -123,7 +123,7 @@ export const snapshotCommand = defineNoun({
           memberOf: args['member-of'],
           output: parseFormat(args.output),
         };
-        return (await import('./restore.js')).snapshotRestore({ ...what, ...how }, streams);
+        return (await import('./restore.ts')).snapshotRestore({ ...what, ...how }, streams);
       },
     }),
     defineCommand({
@@ -173,7 +173,7 @@ export const snapshotCommand = defineNoun({
           clusterId: args['cluster-id']?.toLowerCase(),
         };
         const options = { ...parseLongRunning(args, SAVE_TIMEOUT_DEFAULT), ...what, ...how };
-        return (await import('./schedule.js')).snapshotSchedule(options, streams);
+        return (await import('./schedule.ts')).snapshotSchedule(options, streams);
       },
     }),
     defineCommand({
@@ -188,7 +188,7 @@ export const snapshotCommand = defineNoun({
       hasIds: true,
       async run(args, streams) {
         const maxAgeMs = args['max-age'] === undefined ? undefined : parseDurationMs(args['max-age']);
-        return (await import('./schedule.js')).snapshotList(
+        return (await import('./schedule.ts')).snapshotList(
           { folder: args.dir, maxAgeMs, output: parseFormat(args.output) },
           streams.output,
         );

@@ -1,20 +1,20 @@
 import { existsSync, mkdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs';
 import { basename, join, resolve } from 'node:path';
-import { renameDurably, syncDirectory, syncTree } from '../../base/durable-file.js';
-import { invalid } from '../../base/errors.js';
-import { systemRandom } from '../../base/random.js';
-import type { TlsFiles } from '../../config/tls.js';
-import { parseAllocId } from '../../model/ids.js';
-import { restoreStores } from '../../store/snapshot/restore.js';
-import type { Cluster, StoreState } from '../../store/state/state.js';
-import { parseLayout } from '../init/command.js';
-import { hostOf } from '../init/host-bundle.js';
-import { bundledConfigs, type BundleSource, joiningBundles, writeBundle } from '../host/bundle.js';
-import { bundleTokenWarnings } from '../host/tokens.js';
-import { ADMIN } from '../init/certificates.js';
-import { type NamedAddress, peerAddressFor } from '../init/configs.js';
-import { idsOf } from './replaced-data.js';
-import type { RestoreTarget } from './target.js';
+import { renameDurably, syncDirectory, syncTree } from '../../base/durable-file.ts';
+import { invalid } from '../../base/errors.ts';
+import { systemRandom } from '../../base/random.ts';
+import type { TlsFiles } from '../../config/tls.ts';
+import { parseAllocId } from '../../model/ids.ts';
+import { restoreStores } from '../../store/snapshot/restore.ts';
+import type { Cluster, StoreState } from '../../store/state/state.ts';
+import { parseLayout } from '../init/command.ts';
+import { hostOf } from '../init/host-bundle.ts';
+import { bundledConfigs, type BundleSource, joiningBundles, writeBundle } from '../host/bundle.ts';
+import { bundleTokenWarnings } from '../host/tokens.ts';
+import { ADMIN } from '../init/certificates.ts';
+import { type NamedAddress, peerAddressFor } from '../init/configs.ts';
+import { idsOf } from './replaced-data.ts';
+import type { RestoreTarget } from './target.ts';
 
 /** Once the cluster has served, the data in a bundle is an old copy. The installer refuses it after this time. */
 const INSTALL_WITHIN_HOURS = 24;

@@ -2,18 +2,18 @@ import { existsSync } from 'node:fs';
 import { cp, mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { CountersFile } from '../../alloc/handoff/counters-file.js';
-import { hasCode, messageOf } from '../../base/errors.js';
-import { RefusedError } from '../../daemon/exit.js';
-import { type Ceilings, ceilingOf, highestOf, slotsOf } from '../../model/ceilings.js';
-import { counterCountOf } from '../../model/keys.js';
-import { applyAll } from '../../store/snapshot/recover.js';
-import { BUMP_MAX } from '../../model/jump.js';
-import { type Salvage, salvage } from '../../store/snapshot/salvage.js';
-import type { StoreState } from '../../store/state/state.js';
-import { dataDirOf, findIdentity } from '../../store/storage/data-dir.js';
-import { DiskStorage } from '../../store/storage/raft-storage.js';
-import type { ReplacedCluster } from './target.js';
+import type { CountersFile } from '../../alloc/handoff/counters-file.ts';
+import { hasCode, messageOf } from '../../base/errors.ts';
+import { RefusedError } from '../../daemon/exit.ts';
+import { type Ceilings, ceilingOf, highestOf, slotsOf } from '../../model/ceilings.ts';
+import { counterCountOf } from '../../model/keys.ts';
+import { applyAll } from '../../store/snapshot/recover.ts';
+import { BUMP_MAX } from '../../model/jump.ts';
+import { type Salvage, salvage } from '../../store/snapshot/salvage.ts';
+import type { StoreState } from '../../store/state/state.ts';
+import { dataDirOf, findIdentity } from '../../store/storage/data-dir.ts';
+import { DiskStorage } from '../../store/storage/raft-storage.ts';
+import type { ReplacedCluster } from './target.ts';
 
 /** What can go wrong if a bump is not compared with the whole of the old data. */
 export const UNCHECKED_RISK =

@@ -1,9 +1,9 @@
-import { sleep, systemClock, budgetOf, type Clock } from '../../base/clock.js';
-import { writeFileDurably } from '../../base/durable-file.js';
-import { formatAge, formatDuration } from '../../base/duration.js';
-import { messageOf, SeqError, show, refusalOf } from '../../base/errors.js';
-import { EXIT, RefusedError } from '../../daemon/exit.js';
-import { listenForShutdown } from '../../daemon/signals.js';
+import { sleep, systemClock, budgetOf, type Clock } from '../../base/clock.ts';
+import { writeFileDurably } from '../../base/durable-file.ts';
+import { formatAge, formatDuration } from '../../base/duration.ts';
+import { messageOf, SeqError, show, refusalOf } from '../../base/errors.ts';
+import { EXIT, RefusedError } from '../../daemon/exit.ts';
+import { listenForShutdown } from '../../daemon/signals.ts';
 import {
   type Backup,
   backupsIn,
@@ -14,15 +14,15 @@ import {
   prune,
   readBackups,
   verifyBackup,
-} from '../../store/snapshot/retention.js';
-import type { ConnectionArgs } from '../connect/connection.js';
-import { type Format, type Output, print } from '../print/output.js';
-import { type TableColumn, renderTable } from '../print/table.js';
-import { withSession } from '../connect/session.js';
-import type { Streams } from '../print/terminal.js';
-import { requireFolder, save } from './save.js';
-import { AdminServiceService as Admin } from '../../rpc/gen/seqsvr/v1/admin.js';
-import { CHECK_EVERY_MS } from '../../store/snapshot/backup-watch.js';
+} from '../../store/snapshot/retention.ts';
+import type { ConnectionArgs } from '../connect/connection.ts';
+import { type Format, type Output, print } from '../print/output.ts';
+import { type TableColumn, renderTable } from '../print/table.ts';
+import { withSession } from '../connect/session.ts';
+import type { Streams } from '../print/terminal.ts';
+import { requireFolder, save } from './save.ts';
+import { AdminServiceService as Admin } from '../../rpc/gen/seqsvr/v1/admin.ts';
+import { CHECK_EVERY_MS } from '../../store/snapshot/backup-watch.ts';
 
 /** The longest delay before a failed backup is retried. */
 const RETRY_MAX_MS = 60_000;

@@ -1,6 +1,6 @@
-import type { CountersFile } from '../../alloc/handoff/counters-file.js';
-import type { TlsFiles } from '../../config/tls.js';
-import type { RestoreOptions, RestoreReport } from '../../store/snapshot/restore.js';
+import type { CountersFile } from '../../alloc/handoff/counters-file.ts';
+import type { TlsFiles } from '../../config/tls.ts';
+import type { RestoreOptions, RestoreReport } from '../../store/snapshot/restore.ts';
 
 /** Where a restore goes: to a `serve` node, into host bundles, or to the members of a config file. */
 export interface RestoreTarget {

@@ -1,11 +1,11 @@
-import { KnownStoresFile } from '../../alloc/known-stores.js';
-import { SeqError } from '../../base/errors.js';
-import { loadConfig } from '../../config/config.js';
-import { workerConfig } from '../../config/workers.js';
-import { EXIT } from '../../daemon/exit.js';
-import { defineNoun } from '../command.js';
-import { YES } from '../connect/connection.js';
-import { confirm, type Streams } from '../print/terminal.js';
+import { KnownStoresFile } from '../../alloc/known-stores.ts';
+import { SeqError } from '../../base/errors.ts';
+import { loadConfig } from '../../config/config.ts';
+import { workerConfig } from '../../config/workers.ts';
+import { EXIT } from '../../daemon/exit.ts';
+import { defineNoun } from '../command.ts';
+import { YES } from '../connect/connection.ts';
+import { confirm, type Streams } from '../print/terminal.ts';
 
 /** `seqsvr start-over` */
 export const startOverCommand = defineNoun({

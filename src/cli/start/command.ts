@@ -1,9 +1,9 @@
-import { formatDuration } from '../../base/duration.js';
-import { setUpHeap } from '../../daemon/heap.js';
-import { COMBINED_STOP_LIMIT_MS, parseStopLimitMs, STOP_LIMIT_MS } from '../../daemon/stop-limits.js';
-import { LOG_LEVELS } from '../../telemetry/log-level.js';
-import { defineNoun } from '../command.js';
-import { parseInteger } from '../connect/connection.js';
+import { formatDuration } from '../../base/duration.ts';
+import { setUpHeap } from '../../daemon/heap.ts';
+import { COMBINED_STOP_LIMIT_MS, parseStopLimitMs, STOP_LIMIT_MS } from '../../daemon/stop-limits.ts';
+import { LOG_LEVELS } from '../../telemetry/log-level.ts';
+import { defineNoun } from '../command.ts';
+import { parseInteger } from '../connect/connection.ts';
 
 /** The flags that `start` and `serve` share. */
 export const PROCESS_OPTIONS = {
@@ -48,7 +48,7 @@ export const startCommand = defineNoun({
     const stopLimitMs = args.stopTimeout === undefined ? undefined : parseStopLimitMs(args.stopTimeout);
     // Set the V8 flags BEFORE the modules of the node are loaded.
     setUpHeap();
-    const { start } = await import('../../daemon/start.js');
+    const { start } = await import('../../daemon/start.ts');
     // yargs returns an array for a repeated flag, despite its declared type.
     const files = [args.config].flat();
     return start({ files, isCombined: args.combined === true, logLevel: args.logLevel, stopLimitMs, worker });

@@ -1,15 +1,15 @@
-import { systemClock } from '../../base/clock.js';
-import { SeqError, show } from '../../base/errors.js';
-import { systemRandom } from '../../base/random.js';
-import { loadConfig, type StoreConfig } from '../../config/config.js';
-import { EXIT, RefusedError } from '../../daemon/exit.js';
-import { BUMP_MAX } from '../../model/jump.js';
-import { defineCommand, defineNoun } from '../command.js';
-import { joinOrWarn } from '../config/join.js';
-import { CONNECTION_OPTIONS, DRY_RUN, IGNORE_NODES, parseConnection, parseFormat } from '../connect/connection.js';
-import { type LiveNode, liveNodes, parseIgnoredNodes, requireStopped } from '../connect/live-nodes.js';
-import { type Format, print } from '../print/output.js';
-import { confirm, printDryRun, type Streams } from '../print/terminal.js';
+import { systemClock } from '../../base/clock.ts';
+import { SeqError, show } from '../../base/errors.ts';
+import { systemRandom } from '../../base/random.ts';
+import { loadConfig, type StoreConfig } from '../../config/config.ts';
+import { EXIT, RefusedError } from '../../daemon/exit.ts';
+import { BUMP_MAX } from '../../model/jump.ts';
+import { defineCommand, defineNoun } from '../command.ts';
+import { joinOrWarn } from '../config/join.ts';
+import { CONNECTION_OPTIONS, DRY_RUN, IGNORE_NODES, parseConnection, parseFormat } from '../connect/connection.ts';
+import { type LiveNode, liveNodes, parseIgnoredNodes, requireStopped } from '../connect/live-nodes.ts';
+import { type Format, print } from '../print/output.ts';
+import { confirm, printDryRun, type Streams } from '../print/terminal.ts';
 
 /** `seqsvr store ...` */
 export const storeCommand = defineNoun({
@@ -28,7 +28,7 @@ export const storeCommand = defineNoun({
       options: CONNECTION_OPTIONS,
       examples: { '$0 store check': 'Check consistency (exit code 4 if stores differ)' },
       run: async (args, streams) =>
-        (await import('../endpoint/command.js')).endpointHash(parseConnection(args), streams),
+        (await import('../endpoint/command.ts')).endpointHash(parseConnection(args), streams),
     }),
     defineCommand({
       usage: 'recover',
@@ -203,7 +203,7 @@ function tableOf(report: object): string {
 
 const recoverFromDisk: RecoverStore = async ({ dataDir, config, bump, checkMembers, clock, random }) => {
   // Loaded on demand, so that no other command loads LevelDB.
-  const { recoverStore } = await import('../../store/snapshot/recover.js');
+  const { recoverStore } = await import('../../store/snapshot/recover.ts');
   const { name, peerAdvertise: peerAddress, advertise: address, cluster: clusterId } = config;
   const report = await recoverStore({
     dataDir,

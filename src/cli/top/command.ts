@@ -1,5 +1,5 @@
-import { type Clock, isoTime, sleep, systemClock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
+import { type Clock, isoTime, sleep, systemClock } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
 import {
   type ShownDecision,
   DECISIONS_MAX,
@@ -9,22 +9,22 @@ import {
   type ShownRange,
   percentText,
   type Sample,
-} from '../../console/overview.js';
-import type { GatewayRow } from '../../console/traffic.js';
-import type { RoutingTable } from '../../model/routing.js';
-import type { ChannelPool } from '../../rpc/client/channel-pool.js';
-import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
-import { fetchStatuses, type NodeAnswer } from '../../admin/cluster-health.js';
-import { ATTEMPT_LIMIT_MS, fetchTable } from '../../admin/cluster-search.js';
-import { defineNoun } from '../command.js';
-import { CONNECTION_OPTIONS, parseConnection } from '../connect/connection.js';
-import { exitOfHealth } from '../print/health.js';
-import { inspectHistories, membersOf } from '../../admin/inspection.js';
-import { probe } from '../connect/probe.js';
-import { isHumanReadable, numberText, print } from '../print/output.js';
-import { type TableColumn, renderTable } from '../print/table.js';
-import { WATCH_OPTIONS, watching } from '../connect/watch.js';
-import { withSession } from '../connect/session.js';
+} from '../../console/overview.ts';
+import type { GatewayRow } from '../../console/traffic.ts';
+import type { RoutingTable } from '../../model/routing.ts';
+import type { ChannelPool } from '../../rpc/client/channel-pool.ts';
+import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.ts';
+import { fetchStatuses, type NodeAnswer } from '../../admin/cluster-health.ts';
+import { ATTEMPT_LIMIT_MS, fetchTable } from '../../admin/cluster-search.ts';
+import { defineNoun } from '../command.ts';
+import { CONNECTION_OPTIONS, parseConnection } from '../connect/connection.ts';
+import { exitOfHealth } from '../print/health.ts';
+import { inspectHistories, membersOf } from '../../admin/inspection.ts';
+import { probe } from '../connect/probe.ts';
+import { isHumanReadable, numberText, print } from '../print/output.ts';
+import { type TableColumn, renderTable } from '../print/table.ts';
+import { WATCH_OPTIONS, watching } from '../connect/watch.ts';
+import { withSession } from '../connect/session.ts';
 
 const STRIP_WIDTH = 72;
 /** The letters that stand for AllocSvrs in the strip. Further AllocSvrs are '+', and listed only with `-o wide`. */

@@ -1,13 +1,13 @@
 import { createReadStream, writeFileSync } from 'node:fs';
-import { messageOf, SeqError } from '../../base/errors.js';
-import { decodeChunks, limitLines } from '../../base/text-file.js';
-import { EXIT } from '../../daemon/exit.js';
-import { checkHistory, type CheckResult, showViolations, type Violation } from '../../verify/check-history.js';
-import { HistoryParser, type RecordedHistory } from '../../verify/history.js';
-import { timelineHtml } from '../../verify/timeline.js';
-import { defineNoun } from '../command.js';
-import { CONNECTION_OPTIONS, parseFormat } from '../connect/connection.js';
-import { type Format, type Output, print } from '../print/output.js';
+import { messageOf, SeqError } from '../../base/errors.ts';
+import { decodeChunks, limitLines } from '../../base/text-file.ts';
+import { EXIT } from '../../daemon/exit.ts';
+import { checkHistory, type CheckResult, showViolations, type Violation } from '../../verify/check-history.ts';
+import { HistoryParser, type RecordedHistory } from '../../verify/history.ts';
+import { timelineHtml } from '../../verify/timeline.ts';
+import { defineNoun } from '../command.ts';
+import { CONNECTION_OPTIONS, parseFormat } from '../connect/connection.ts';
+import { type Format, type Output, print } from '../print/output.ts';
 
 /** How many violations each format prints. All violations are counted. */
 const TABLE_MAX = 10;

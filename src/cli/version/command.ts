@@ -1,8 +1,8 @@
-import { EXIT } from '../../daemon/exit.js';
-import { programVersion } from '../../daemon/version.js';
-import { defineNoun } from '../command.js';
-import { CONNECTION_OPTIONS, parseConnection, parseFormat } from '../connect/connection.js';
-import { print } from '../print/output.js';
+import { EXIT } from '../../daemon/exit.ts';
+import { programVersion } from '../../daemon/version.ts';
+import { defineNoun } from '../command.ts';
+import { CONNECTION_OPTIONS, parseConnection, parseFormat } from '../connect/connection.ts';
+import { print } from '../print/output.ts';
 
 /** `seqsvr version` */
 export const versionCommand = defineNoun({
@@ -20,7 +20,7 @@ export const versionCommand = defineNoun({
   },
   seeAlso: ['cluster version'],
   async run(args, { output }) {
-    if (args.server) return (await import('../cluster/command.js')).clusterVersion(parseConnection(args), output);
+    if (args.server) return (await import('../cluster/command.ts')).clusterVersion(parseConnection(args), output);
     if (args.endpoints !== undefined)
       output.talk('warning: this is the version of this program; --server shows those of the cluster');
     const version = programVersion();

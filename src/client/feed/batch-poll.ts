@@ -1,10 +1,10 @@
-import { onAbort } from '../../base/cancellation.js';
-import { type ErrorCode, type FeedArgument, SeqError } from '../../base/errors.js';
-import { fraction } from '../../base/random.js';
-import { BATCH_ITEMS_MAX } from '../../model/operation.js';
-import { type DeviceReader, type FeedParts, stopErrorOf } from './device-reader.js';
-import type { IdCursor } from './options.js';
-import type { Page } from './paging.js';
+import { onAbort } from '../../base/cancellation.ts';
+import { type ErrorCode, type FeedArgument, SeqError } from '../../base/errors.ts';
+import { fraction } from '../../base/random.ts';
+import { BATCH_ITEMS_MAX } from '../../model/operation.ts';
+import { type DeviceReader, type FeedParts, stopErrorOf } from './device-reader.ts';
+import type { IdCursor } from './options.ts';
+import type { Page } from './paging.ts';
 
 /**
  * How many ids one call reads, apart from those that it finds behind a gap. It also raises this many marks at a time,

@@ -1,8 +1,8 @@
-import type { CancelSignal } from '../../base/cancellation.js';
-import type { Clock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import { busyError } from '../errors.js';
-import { runInEmptyContext } from './empty-context.js';
+import type { CancelSignal } from '../../base/cancellation.ts';
+import type { Clock } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import { busyError } from '../errors.ts';
+import { runInEmptyContext } from './empty-context.ts';
 
 /** The maximum number of requests in one call. Each raise takes an entry in PostgreSQL's lock table. */
 export const BATCH_MAX = 100;

@@ -1,7 +1,7 @@
-import type { Clock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import { showId } from '../delay-warnings.js';
-import { showTarget, type Target } from '../routing/table.js';
+import type { Clock } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import { showId } from '../delay-warnings.ts';
+import { showTarget, type Target } from '../routing/table.ts';
 
 /** How often a feed reads for an idle poll, although the owner says that there is nothing new. */
 export const SAMPLE_EVERY_MS = 60_000;

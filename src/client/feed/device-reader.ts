@@ -1,20 +1,20 @@
-import { Canceller, type CancelSignal, onAbort } from '../../base/cancellation.js';
-import { type Clock, sleep } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import { backoffMs, type Random } from '../../base/random.js';
-import { noRecentError, type RecentRange } from '../../model/recent.js';
-import { type DelayWarnings, showId } from '../delay-warnings.js';
-import { abortedError, closedError, withArgument } from '../errors.js';
-import type { Reader } from '../reading/reader.js';
-import type { HeardAnswer, SharedWatches, WatchReader } from '../reading/shared-watches.js';
-import { higherOf, type StableTracker } from '../reading/stable-tracker.js';
-import type { Target } from '../routing/table.js';
-import { type CounterCheck, FOLLOW_IDLE_AFTER_MS, rowAboveError, SAMPLE_EVERY_MS } from './counter-check.js';
-import type { Gaps } from './gaps.js';
-import type { Marks } from './marks.js';
-import { type Page, Paging, type PagingOptions } from './paging.js';
-import type { Position } from './position.js';
-import { Scan } from './scan.js';
+import { Canceller, type CancelSignal, onAbort } from '../../base/cancellation.ts';
+import { type Clock, sleep } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import { backoffMs, type Random } from '../../base/random.ts';
+import { noRecentError, type RecentRange } from '../../model/recent.ts';
+import { type DelayWarnings, showId } from '../delay-warnings.ts';
+import { abortedError, closedError, withArgument } from '../errors.ts';
+import type { Reader } from '../reading/reader.ts';
+import type { HeardAnswer, SharedWatches, WatchReader } from '../reading/shared-watches.ts';
+import { higherOf, type StableTracker } from '../reading/stable-tracker.ts';
+import type { Target } from '../routing/table.ts';
+import { type CounterCheck, FOLLOW_IDLE_AFTER_MS, rowAboveError, SAMPLE_EVERY_MS } from './counter-check.ts';
+import type { Gaps } from './gaps.ts';
+import type { Marks } from './marks.ts';
+import { type Page, Paging, type PagingOptions } from './paging.ts';
+import type { Position } from './position.ts';
+import { Scan } from './scan.ts';
 
 /** A waiting sync holds an unmoved cursor back for this long, because the device would ask again immediately. */
 const HOLD_BACK_MS = 1_000;

@@ -1,21 +1,21 @@
 import { AsyncResource } from 'node:async_hooks';
 import { isUint8Array } from 'node:util/types';
-import { Canceller, eitherOf } from '../../base/cancellation.js';
-import { type FeedArgument, invalid, messageOf, SeqError, show } from '../../base/errors.js';
-import { quote } from '../../base/quote.js';
-import { parseKey } from '../../model/keys.js';
-import type { ClientCore } from '../core.js';
-import { CounterHandle, targetOf } from '../counter.js';
-import { showId } from '../delay-warnings.js';
-import { withArgument } from '../errors.js';
-import { checkObject, checkSignal, parseInteger, type SeqLike, TIMEOUT_MAX_MS } from '../options.js';
-import { BatchPoll, type SyncManyResult } from './batch-poll.js';
-import { BATCH_MAX, CallbackQueue } from './callback-queue.js';
-import { CounterCheck } from './counter-check.js';
-import { type Device, DeviceReader, type FeedParts } from './device-reader.js';
-import { Gaps } from './gaps.js';
-import { GroupedFollow, type OpenGroups } from './grouped-follow.js';
-import { Marks } from './marks.js';
+import { Canceller, eitherOf } from '../../base/cancellation.ts';
+import { type FeedArgument, invalid, messageOf, SeqError, show } from '../../base/errors.ts';
+import { quote } from '../../base/quote.ts';
+import { parseKey } from '../../model/keys.ts';
+import type { ClientCore } from '../core.ts';
+import { CounterHandle, targetOf } from '../counter.ts';
+import { showId } from '../delay-warnings.ts';
+import { withArgument } from '../errors.ts';
+import { checkObject, checkSignal, parseInteger, type SeqLike, TIMEOUT_MAX_MS } from '../options.ts';
+import { BatchPoll, type SyncManyResult } from './batch-poll.ts';
+import { BATCH_MAX, CallbackQueue } from './callback-queue.ts';
+import { CounterCheck } from './counter-check.ts';
+import { type Device, DeviceReader, type FeedParts } from './device-reader.ts';
+import { Gaps } from './gaps.ts';
+import { GroupedFollow, type OpenGroups } from './grouped-follow.ts';
+import { Marks } from './marks.ts';
 import {
   encodeId,
   type FeedCursors,
@@ -23,9 +23,9 @@ import {
   parseCursors,
   parseFeedOptions,
   type RowsRequest,
-} from './options.js';
-import type { Page } from './paging.js';
-import { parsePosition } from './position.js';
+} from './options.ts';
+import type { Page } from './paging.ts';
+import { parsePosition } from './position.ts';
 
 /**
  * Answers "what is new since my cursor?" from the application's table; see SeqClient.feed(). A cursor is the `resume`

@@ -1,11 +1,11 @@
-import type { Instant } from '../../base/clock.js';
-import { SEQ_MAX } from '../../model/ids.js';
-import { shortestMs } from '../../model/lease.js';
-import { noRecentError, recentAfter, type RecentRange } from '../../model/recent.js';
-import type { MissingRow } from '../delay-warnings.js';
-import type { HeardAnswer } from '../reading/shared-watches.js';
-import { higherOf, StableTracker } from '../reading/stable-tracker.js';
-import type { Target } from '../routing/table.js';
+import type { Instant } from '../../base/clock.ts';
+import { SEQ_MAX } from '../../model/ids.ts';
+import { shortestMs } from '../../model/lease.ts';
+import { noRecentError, recentAfter, type RecentRange } from '../../model/recent.ts';
+import type { MissingRow } from '../delay-warnings.ts';
+import type { HeardAnswer } from '../reading/shared-watches.ts';
+import { higherOf, StableTracker } from '../reading/stable-tracker.ts';
+import type { Target } from '../routing/table.ts';
 
 /** The pause before a feed reads again for a missing row, as a multiple of the time for which it has been missing. */
 const PAUSE_FACTOR = 8;

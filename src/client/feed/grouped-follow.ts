@@ -1,7 +1,7 @@
-import { onAbort } from '../../base/cancellation.js';
-import { type Device, DeviceReader, type FeedParts } from './device-reader.js';
-import type { Page } from './paging.js';
-import { parsePosition } from './position.js';
+import { onAbort } from '../../base/cancellation.ts';
+import { type Device, DeviceReader, type FeedParts } from './device-reader.ts';
+import type { Page } from './paging.ts';
+import { parsePosition } from './position.ts';
 
 /** The follows that have taken the same pages from one reader. */
 interface FollowGroup<Row, Id> {

@@ -1,10 +1,10 @@
-import type { CancelSignal } from '../../base/cancellation.js';
-import { type Clock, sleep } from '../../base/clock.js';
-import { invalid, show } from '../../base/errors.js';
-import { fraction, type Random } from '../../base/random.js';
-import type { DelayWarnings } from '../delay-warnings.js';
-import { higherOf } from '../reading/stable-tracker.js';
-import { BATCH_MAX, CallbackQueue } from './callback-queue.js';
+import type { CancelSignal } from '../../base/cancellation.ts';
+import { type Clock, sleep } from '../../base/clock.ts';
+import { invalid, show } from '../../base/errors.ts';
+import { fraction, type Random } from '../../base/random.ts';
+import type { DelayWarnings } from '../delay-warnings.ts';
+import { higherOf } from '../reading/stable-tracker.ts';
+import { BATCH_MAX, CallbackQueue } from './callback-queue.ts';
 
 /** How often the busy counters are tried again. */
 const RETRY_EVERY_MS = 100;

@@ -1,8 +1,8 @@
-import { invalid, show } from '../../base/errors.js';
-import type { Counter } from '../counter.js';
-import { withArgument } from '../errors.js';
-import { checkFunction, checkObject, parseBoolean, parseInteger, type SeqLike, TIMEOUT_MAX_MS } from '../options.js';
-import { ROWS_PER_NUMBER_MAX } from './paging.js';
+import { invalid, show } from '../../base/errors.ts';
+import type { Counter } from '../counter.ts';
+import { withArgument } from '../errors.ts';
+import { checkFunction, checkObject, parseBoolean, parseInteger, type SeqLike, TIMEOUT_MAX_MS } from '../options.ts';
+import { ROWS_PER_NUMBER_MAX } from './paging.ts';
 
 /** A value of the table's counter column: text, a safe integer or bigint, or bytes. */
 export type FeedId = string | number | bigint | Uint8Array;

@@ -1,6 +1,6 @@
-import { invalid } from '../../base/errors.js';
-import { type Position, resumeOf, SENT_ROWS_MAX } from './position.js';
-import type { Scan } from './scan.js';
+import { invalid } from '../../base/errors.ts';
+import { type Position, resumeOf, SENT_ROWS_MAX } from './position.ts';
+import type { Scan } from './scan.ts';
 
 /** How many rows may share a number. A page cannot end between them, so a read fails above this limit. */
 export const ROWS_PER_NUMBER_MAX = 10_000;

@@ -1,7 +1,7 @@
-import { invalid, show } from '../../base/errors.js';
-import { SEQ_MAX } from '../../model/ids.js';
-import { withArgument } from '../errors.js';
-import { cursorOf, parseCursor, type SeqLike } from '../options.js';
+import { invalid, show } from '../../base/errors.ts';
+import { SEQ_MAX } from '../../model/ids.ts';
+import { withArgument } from '../errors.ts';
+import { cursorOf, parseCursor, type SeqLike } from '../options.ts';
 
 /** How many early rows a device may have in all, with those that wait only for a recent gap. */
 export const SENT_ROWS_MAX = 10_000;

@@ -1,7 +1,7 @@
-import { invalid, show } from '../../base/errors.js';
-import type { RecentRange } from '../../model/recent.js';
-import { cursorOf } from '../options.js';
-import { type Gap, gapIn } from './gaps.js';
+import { invalid, show } from '../../base/errors.ts';
+import type { RecentRange } from '../../model/recent.ts';
+import { cursorOf } from '../options.ts';
+import { type Gap, gapIn } from './gaps.ts';
 
 const SEQ_RULE = "a row's seq must be a bigint, a safe integer or a decimal string";
 

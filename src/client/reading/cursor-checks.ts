@@ -1,6 +1,6 @@
-import { SeqError } from '../../base/errors.js';
-import type { StabilityResult } from '../../model/operation.js';
-import { showTarget, type Target } from '../routing/table.js';
+import { SeqError } from '../../base/errors.ts';
+import type { StabilityResult } from '../../model/operation.ts';
+import { showTarget, type Target } from '../routing/table.ts';
 
 /**
  * How many checks run at once. A rebuilt cluster makes all cursors suspect, and they must not crowd out other calls.

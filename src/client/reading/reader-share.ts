@@ -1,7 +1,7 @@
-import type { Clock } from '../../base/clock.js';
-import { busyError, closedError } from '../errors.js';
-import { CALLS_IN_FLIGHT_MAX, type CallTerms, SET_CALLS_IN_FLIGHT_MAX } from '../options.js';
-import { CallScope } from '../retry.js';
+import type { Clock } from '../../base/clock.ts';
+import { busyError, closedError } from '../errors.ts';
+import { CALLS_IN_FLIGHT_MAX, type CallTerms, SET_CALLS_IN_FLIGHT_MAX } from '../options.ts';
+import { CallScope } from '../retry.ts';
 
 /** The part of a client's calls that readers may use. Questions that wait for an unavailable owner count too. */
 export const READERS_SHARE = 0.75;

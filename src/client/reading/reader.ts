@@ -1,11 +1,11 @@
-import { assert } from '../../base/assert.js';
-import { type CancelSignal, onAbort } from '../../base/cancellation.js';
-import { SeqError } from '../../base/errors.js';
-import { parseCount } from '../../model/ids.js';
-import type { StabilityResult } from '../../model/operation.js';
-import { WATCHES_PER_STREAM_MAX } from '../../rpc/limits.js';
-import { type CursorAhead, cursorAheadError, CursorChecks } from './cursor-checks.js';
-import { abortedError, closedError } from '../errors.js';
+import { assert } from '../../base/assert.ts';
+import { type CancelSignal, onAbort } from '../../base/cancellation.ts';
+import { SeqError } from '../../base/errors.ts';
+import { parseCount } from '../../model/ids.ts';
+import type { StabilityResult } from '../../model/operation.ts';
+import { WATCHES_PER_STREAM_MAX } from '../../rpc/limits.ts';
+import { type CursorAhead, cursorAheadError, CursorChecks } from './cursor-checks.ts';
+import { abortedError, closedError } from '../errors.ts';
 import {
   type CallOptions,
   type CallTerms,
@@ -15,9 +15,9 @@ import {
   parseCursor,
   type SeqLike,
   type StableQuery,
-} from '../options.js';
-import type { Target } from '../routing/table.js';
-import { SharedWatches } from './shared-watches.js';
+} from '../options.ts';
+import type { Target } from '../routing/table.ts';
+import { SharedWatches } from './shared-watches.ts';
 import {
   higherOf,
   isHint,
@@ -26,7 +26,7 @@ import {
   type Tracking,
   type TrackSource,
   withTracked,
-} from './stable-tracker.js';
+} from './stable-tracker.ts';
 
 /** The numbers (after, upTo]. Every record that will ever have one of them in time is committed. */
 export interface StableRange {

@@ -1,9 +1,9 @@
-import type { Instant } from '../../base/clock.js';
-import type { SeqError } from '../../base/errors.js';
-import type { StabilityResult } from '../../model/operation.js';
-import type { Target } from '../routing/table.js';
-import { type CursorAhead, cursorAheadError, type CursorChecks } from './cursor-checks.js';
-import { higherOf, isHint, StableTracker, track, type TrackSource } from './stable-tracker.js';
+import type { Instant } from '../../base/clock.ts';
+import type { SeqError } from '../../base/errors.ts';
+import type { StabilityResult } from '../../model/operation.ts';
+import type { Target } from '../routing/table.ts';
+import { type CursorAhead, cursorAheadError, type CursorChecks } from './cursor-checks.ts';
+import { higherOf, isHint, StableTracker, track, type TrackSource } from './stable-tracker.ts';
 
 /** An owner's answer, and when it arrived. */
 export interface HeardAnswer {

@@ -1,9 +1,9 @@
-import type { Clock, Instant } from '../../base/clock.js';
-import type { Timed, Timetable } from '../../base/timetable.js';
-import { LeaseWait, shortestMs } from '../../model/lease.js';
-import type { StabilityResult } from '../../model/operation.js';
-import type { Subscriber } from '../transport/watched-owner.js';
-import type { Subscriptions } from '../transport/watch.js';
+import type { Clock, Instant } from '../../base/clock.ts';
+import type { Timed, Timetable } from '../../base/timetable.ts';
+import { LeaseWait, shortestMs } from '../../model/lease.ts';
+import type { StabilityResult } from '../../model/operation.ts';
+import type { Subscriber } from '../transport/watched-owner.ts';
+import type { Subscriptions } from '../transport/watch.ts';
 
 /** How many numbers of a counter may wait to become stable. Above it, one waits together with its closest successor. */
 export const WAITING_MAX = 128;

@@ -1,5 +1,5 @@
-import type { SeqError } from '../../base/errors.js';
-import type { ClientConfig } from '../options.js';
+import type { SeqError } from '../../base/errors.ts';
+import type { ClientConfig } from '../options.ts';
 
 /**
  * How long an address must fail before the client warns. A dead AllocSvr gets no calls after a takeover of about 3 s.

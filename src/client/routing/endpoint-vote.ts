@@ -1,17 +1,17 @@
-import { Canceller } from '../../base/cancellation.js';
-import { sleep } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import { groupByHistory, isSameCluster, type NodeIdentity, nodeIdentityOf } from '../../model/identity.js';
-import { NO_SETS, type SetMap } from '../../model/sets.js';
-import type { Channel } from '../../rpc/client/channel.js';
-import { ChannelPool } from '../../rpc/client/channel-pool.js';
-import { setMapFromWire, tableFromWire, versionToWire } from '../../rpc/codec/model.js';
-import { type GetRouteRequest, type GetRouteResponse, RouteServiceService } from '../../rpc/gen/seqsvr/v1/seq.js';
-import { misdirected } from '../../rpc/misdirected.js';
-import { closedError } from '../errors.js';
-import type { ClientConfig } from '../options.js';
-import type { FetchWaits } from './route-refresh.js';
-import type { RoutingCache } from './table.js';
+import { Canceller } from '../../base/cancellation.ts';
+import { sleep } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import { groupByHistory, isSameCluster, type NodeIdentity, nodeIdentityOf } from '../../model/identity.ts';
+import { NO_SETS, type SetMap } from '../../model/sets.ts';
+import type { Channel } from '../../rpc/client/channel.ts';
+import { ChannelPool } from '../../rpc/client/channel-pool.ts';
+import { setMapFromWire, tableFromWire, versionToWire } from '../../rpc/codec/model.ts';
+import { type GetRouteRequest, type GetRouteResponse, RouteServiceService } from '../../rpc/gen/seqsvr/v1/seq.ts';
+import { misdirected } from '../../rpc/misdirected.ts';
+import { closedError } from '../errors.ts';
+import type { ClientConfig } from '../options.ts';
+import type { FetchWaits } from './route-refresh.ts';
+import type { RoutingCache } from './table.ts';
 
 /** A client in use asks one endpoint for its history this often, in turn. */
 export const RECHECK_EVERY_MS = 5_000;

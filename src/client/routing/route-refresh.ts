@@ -1,11 +1,11 @@
-import { Canceller } from '../../base/cancellation.js';
-import { type Clock, sleep } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import { GrowingTimeout } from '../../base/growing-timeout.js';
-import type { Random } from '../../base/random.js';
-import type { ChannelCallOptions } from '../../rpc/client/channel.js';
-import { timeoutFactorAt } from '../../rpc/client/keepalive.js';
-import { closedError } from '../errors.js';
+import { Canceller } from '../../base/cancellation.ts';
+import { type Clock, sleep } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import { GrowingTimeout } from '../../base/growing-timeout.ts';
+import type { Random } from '../../base/random.ts';
+import type { ChannelCallOptions } from '../../rpc/client/channel.ts';
+import { timeoutFactorAt } from '../../rpc/client/keepalive.ts';
+import { closedError } from '../errors.ts';
 
 /** The timeout for fetching the table from one node. It grows only if no node responds. */
 const FETCH_TIMEOUT = { firstMs: 1_000, maxMs: 4_000, shortAttempts: 2 };

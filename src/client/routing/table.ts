@@ -1,7 +1,7 @@
-import { assert } from '../../base/assert.js';
-import { SeqError } from '../../base/errors.js';
-import { quote } from '../../base/quote.js';
-import { toBigInt } from '../../base/uint64.js';
+import { assert } from '../../base/assert.ts';
+import { SeqError } from '../../base/errors.ts';
+import { quote } from '../../base/quote.ts';
+import { toBigInt } from '../../base/uint64.ts';
 import {
   contains,
   type NumericGeometry,
@@ -11,9 +11,9 @@ import {
   offsetIn,
   sectionCountOf,
   showGeometry,
-} from '../../model/geometry.js';
-import { type Founding, foundingMismatch, identityOf, isSameCluster } from '../../model/identity.js';
-import { type SectionId, toUid, type Uid } from '../../model/ids.js';
+} from '../../model/geometry.ts';
+import { type Founding, foundingMismatch, identityOf, isSameCluster } from '../../model/identity.ts';
+import { type SectionId, toUid, type Uid } from '../../model/ids.ts';
 import {
   isSameKeySlots,
   KEY_BYTES_MAX,
@@ -22,11 +22,11 @@ import {
   keysNotServedError,
   servedKeySlotsOf,
   writeText,
-} from '../../model/keys.js';
-import { patchTable, type RoutingDelta } from '../../model/routing-delta.js';
-import { gatewayAddressOf, type Owner, RoutingIndex, type RoutingTable } from '../../model/routing.js';
-import { isNewer, isSame, NO_VERSION, type Version } from '../../model/version.js';
-import { misdirected } from '../../rpc/misdirected.js';
+} from '../../model/keys.ts';
+import { patchTable, type RoutingDelta } from '../../model/routing-delta.ts';
+import { gatewayAddressOf, type Owner, RoutingIndex, type RoutingTable } from '../../model/routing.ts';
+import { isNewer, isSame, NO_VERSION, type Version } from '../../model/version.ts';
+import { misdirected } from '../../rpc/misdirected.ts';
 
 /** Names a counter: a parsed uid, which is always a bigint, or a validated key. */
 export type Target = Uid | string;

@@ -1,4 +1,4 @@
-import { type Clock, inMicrotask } from '../../base/clock.js';
+import { type Clock, inMicrotask } from '../../base/clock.ts';
 
 /**
  * Decides when the streams of one set send the calls that they have queued.

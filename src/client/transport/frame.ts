@@ -1,14 +1,14 @@
-import type { SeqError } from '../../base/errors.js';
-import type { Span } from '../../base/tracing.js';
-import { highOf, isAbove, lowOf } from '../../base/uint64.js';
-import { KEY_BYTES_MAX } from '../../model/keys.js';
-import { RESERVATION_ID_BYTES_MAX } from '../../model/operation.js';
-import type { RecentRange } from '../../model/recent.js';
-import { OP_KIND, type OpsReply, recentAt, RESULT_KIND } from '../../rpc/codec/exchange.js';
-import type { ColumnBuffer, TextColumnBuffer } from '../../rpc/codec/protobuf.js';
-import { OPS_PER_FRAME_MAX, TEXT_BYTES_PER_FRAME_MAX } from '../../rpc/limits.js';
-import { protocolError } from '../errors.js';
-import type { CallTerms } from '../options.js';
+import type { SeqError } from '../../base/errors.ts';
+import type { Span } from '../../base/tracing.ts';
+import { highOf, isAbove, lowOf } from '../../base/uint64.ts';
+import { KEY_BYTES_MAX } from '../../model/keys.ts';
+import { RESERVATION_ID_BYTES_MAX } from '../../model/operation.ts';
+import type { RecentRange } from '../../model/recent.ts';
+import { OP_KIND, type OpsReply, recentAt, RESULT_KIND } from '../../rpc/codec/exchange.ts';
+import type { ColumnBuffer, TextColumnBuffer } from '../../rpc/codec/protobuf.ts';
+import { OPS_PER_FRAME_MAX, TEXT_BYTES_PER_FRAME_MAX } from '../../rpc/limits.ts';
+import { protocolError } from '../errors.ts';
+import type { CallTerms } from '../options.ts';
 
 const TWO_32 = 2 ** 32;
 /** The initial capacity of a frame, in operations. */

@@ -1,9 +1,9 @@
-import { unreachable } from '../../base/assert.js';
-import type { Epoch, Seq } from '../../model/ids.js';
-import type { Allocation, Current, OperationOf, Result, StabilityResult } from '../../model/operation.js';
-import { OP_KIND, RESULT_KIND } from '../../rpc/codec/exchange.js';
-import type { CallMethod } from '../metrics.js';
-import type { AnswerExtras, Intent } from './frame.js';
+import { unreachable } from '../../base/assert.ts';
+import type { Epoch, Seq } from '../../model/ids.ts';
+import type { Allocation, Current, OperationOf, Result, StabilityResult } from '../../model/operation.ts';
+import { OP_KIND, RESULT_KIND } from '../../rpc/codec/exchange.ts';
+import type { CallMethod } from '../metrics.ts';
+import type { AnswerExtras, Intent } from './frame.ts';
 
 /** Consecutive numbers of one counter, which all belong to the caller. */
 export interface SeqRange {

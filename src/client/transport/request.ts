@@ -1,12 +1,12 @@
-import { SharedAbort } from '../../base/cancellation.js';
-import { SeqError } from '../../base/errors.js';
-import { highOf, lowOf, toBigInt } from '../../base/uint64.js';
-import type { Seq } from '../../model/ids.js';
-import type { CallTerms, LooseTarget } from '../options.js';
-import type { RoutingCache } from '../routing/table.js';
-import type { AnswerExtras, Intent, Ops } from './frame.js';
-import type { FrameOp } from './operations.js';
-import type { OperationStream } from './stream.js';
+import { SharedAbort } from '../../base/cancellation.ts';
+import { SeqError } from '../../base/errors.ts';
+import { highOf, lowOf, toBigInt } from '../../base/uint64.ts';
+import type { Seq } from '../../model/ids.ts';
+import type { CallTerms, LooseTarget } from '../options.ts';
+import type { RoutingCache } from '../routing/table.ts';
+import type { AnswerExtras, Intent, Ops } from './frame.ts';
+import type { FrameOp } from './operations.ts';
+import type { OperationStream } from './stream.ts';
 
 const TWO_32 = 2 ** 32;
 

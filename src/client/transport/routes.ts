@@ -1,5 +1,5 @@
-import type { SetConnection, SetConnections } from '../routing/set.js';
-import type { Target } from '../routing/table.js';
+import type { SetConnection, SetConnections } from '../routing/set.ts';
+import type { Target } from '../routing/table.ts';
 
 /** Where a subscription belongs. A field is `undefined` while the counter's set or owner is unknown. */
 export interface Destination {

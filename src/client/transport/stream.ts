@@ -1,11 +1,11 @@
-import type { Clock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import { GrowingTimeout } from '../../base/growing-timeout.js';
-import { FairQueue } from '../../base/scheduler.js';
-import type { UnderWay } from '../../base/under-way.js';
-import type { Version } from '../../model/version.js';
-import type { Channel, StreamError } from '../../rpc/client/channel.js';
-import { afterReading, BUSY_RECHECK_MS, timeoutFactorAt, wasTooBusy } from '../../rpc/client/keepalive.js';
+import type { Clock } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import { GrowingTimeout } from '../../base/growing-timeout.ts';
+import { FairQueue } from '../../base/scheduler.ts';
+import type { UnderWay } from '../../base/under-way.ts';
+import type { Version } from '../../model/version.ts';
+import type { Channel, StreamError } from '../../rpc/client/channel.ts';
+import { afterReading, BUSY_RECHECK_MS, timeoutFactorAt, wasTooBusy } from '../../rpc/client/keepalive.ts';
 import {
   encodeOpsFrame,
   exchangeMethod,
@@ -13,14 +13,14 @@ import {
   OP_KIND,
   type OpsClientStream,
   type OpsReply,
-} from '../../rpc/codec/exchange.js';
-import { ColumnBuffer, TextColumnBuffer } from '../../rpc/codec/protobuf.js';
-import { OPS_PER_FRAME_MAX, TEXT_BYTES_PER_FRAME_MAX } from '../../rpc/limits.js';
-import { ClientMessages, type MessageWriter } from '../../rpc/message-stream.js';
-import { protocolError } from '../errors.js';
-import { ATTEMPT_MAX_MS } from '../retry.js';
-import type { FlushScheduler } from './flush-scheduler.js';
-import { type Floors, type AnswerValidator, type Ops, SentFrame } from './frame.js';
+} from '../../rpc/codec/exchange.ts';
+import { ColumnBuffer, TextColumnBuffer } from '../../rpc/codec/protobuf.ts';
+import { OPS_PER_FRAME_MAX, TEXT_BYTES_PER_FRAME_MAX } from '../../rpc/limits.ts';
+import { ClientMessages, type MessageWriter } from '../../rpc/message-stream.ts';
+import { protocolError } from '../errors.ts';
+import { ATTEMPT_MAX_MS } from '../retry.ts';
+import type { FlushScheduler } from './flush-scheduler.ts';
+import { type Floors, type AnswerValidator, type Ops, SentFrame } from './frame.ts';
 
 /**
  * The maximum number of frames without any reply. Two keep both client and server busy. A frame whose operations all

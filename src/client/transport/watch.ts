@@ -1,16 +1,16 @@
-import { type Clock, inMicrotask } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import { backoffMs, type Random } from '../../base/random.js';
-import type { UnderWay } from '../../base/under-way.js';
-import { WATCHES_PER_GATEWAY_MAX, WATCHES_PER_STREAM_MAX } from '../../rpc/limits.js';
-import { type Backlog, type Backlogged, Backlogs } from '../backlogs.js';
-import { busyError, closedError } from '../errors.js';
-import type { ClientConfig } from '../options.js';
-import { ATTEMPT_MAX_MS, CallScope } from '../retry.js';
-import type { SetConnection, SetConnections } from '../routing/set.js';
-import { showTarget } from '../routing/table.js';
-import { type OwnerWatch, firstOf, WatchedOwner, type Subscriber, WATCHES_PER_TURN } from './watched-owner.js';
-import { type Destination, type RouteMember, Routes } from './routes.js';
+import { type Clock, inMicrotask } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import { backoffMs, type Random } from '../../base/random.ts';
+import type { UnderWay } from '../../base/under-way.ts';
+import { WATCHES_PER_GATEWAY_MAX, WATCHES_PER_STREAM_MAX } from '../../rpc/limits.ts';
+import { type Backlog, type Backlogged, Backlogs } from '../backlogs.ts';
+import { busyError, closedError } from '../errors.ts';
+import type { ClientConfig } from '../options.ts';
+import { ATTEMPT_MAX_MS, CallScope } from '../retry.ts';
+import type { SetConnection, SetConnections } from '../routing/set.ts';
+import { showTarget } from '../routing/table.ts';
+import { type OwnerWatch, firstOf, WatchedOwner, type Subscriber, WATCHES_PER_TURN } from './watched-owner.ts';
+import { type Destination, type RouteMember, Routes } from './routes.ts';
 
 /** A client warns at most this often that its watches are refused. */
 const WARN_EVERY_MS = 60_000;

@@ -1,27 +1,27 @@
-import { Bag, type BagItem } from '../../base/bag.js';
-import { type Clock, inMicrotask, type Instant } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import { type Epoch, SEQ_MAX } from '../../model/ids.js';
-import type { StabilityResult } from '../../model/operation.js';
-import { RECENT_RANGES_MAX } from '../../model/recent.js';
-import type { Channel, StreamError } from '../../rpc/client/channel.js';
-import { afterReading, wasTooBusy } from '../../rpc/client/keepalive.js';
-import { versionToWire } from '../../rpc/codec/model.js';
+import { Bag, type BagItem } from '../../base/bag.ts';
+import { type Clock, inMicrotask, type Instant } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import { type Epoch, SEQ_MAX } from '../../model/ids.ts';
+import type { StabilityResult } from '../../model/operation.ts';
+import { RECENT_RANGES_MAX } from '../../model/recent.ts';
+import type { Channel, StreamError } from '../../rpc/client/channel.ts';
+import { afterReading, wasTooBusy } from '../../rpc/client/keepalive.ts';
+import { versionToWire } from '../../rpc/codec/model.ts';
 import {
   SeqServiceService as SeqService,
   type WatchCountersRequest,
   type WatchCountersResponse,
   type WatchedCounter,
   type WatchEvent,
-} from '../../rpc/gen/seqsvr/v1/seq.js';
-import { OPS_PER_FRAME_MAX, WATCH_SILENCE_MAX_MS, WATCHES_PER_MESSAGE_MAX } from '../../rpc/limits.js';
-import type { CallerEnd } from '../../rpc/local-stream.js';
-import { errorFromDetail } from '../../rpc/status.js';
-import { asRemote, protocolError } from '../errors.js';
-import { ATTEMPT_MAX_MS, CallScope } from '../retry.js';
-import type { SetConnection } from '../routing/set.js';
-import type { Target } from '../routing/table.js';
-import { stabilityOp } from './operations.js';
+} from '../../rpc/gen/seqsvr/v1/seq.ts';
+import { OPS_PER_FRAME_MAX, WATCH_SILENCE_MAX_MS, WATCHES_PER_MESSAGE_MAX } from '../../rpc/limits.ts';
+import type { CallerEnd } from '../../rpc/local-stream.ts';
+import { errorFromDetail } from '../../rpc/status.ts';
+import { asRemote, protocolError } from '../errors.ts';
+import { ATTEMPT_MAX_MS, CallScope } from '../retry.ts';
+import type { SetConnection } from '../routing/set.ts';
+import type { Target } from '../routing/table.ts';
+import { stabilityOp } from './operations.ts';
 
 /** The pause between polls of an owner that refuses Watch. One poll covers at most one frame of counters. */
 export const POLL_EVERY_MS = 100;

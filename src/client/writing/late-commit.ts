@@ -1,6 +1,6 @@
-import type { Counter } from '../counter.js';
-import { ErrorAfterCommit } from '../errors.js';
-import { showTarget, type Target } from '../routing/table.js';
+import type { Counter } from '../counter.ts';
+import { ErrorAfterCommit } from '../errors.ts';
+import { showTarget, type Target } from '../routing/table.ts';
 
 /** Marks a LateCommit in every copy of this package. */
 const LATE_COMMIT = Symbol.for('seqsvr.LateCommit');

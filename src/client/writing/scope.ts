@@ -1,7 +1,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
-import { invalid, SeqError, show } from '../../base/errors.js';
-import { RolledBack } from '../errors.js';
-import type { WorkAttempt } from './work-attempt.js';
+import { invalid, SeqError, show } from '../../base/errors.ts';
+import { RolledBack } from '../errors.ts';
+import type { WorkAttempt } from './work-attempt.ts';
 
 /** The maximum number of reservations in a scope, including those of nested scopes. */
 export const SCOPE_RESERVATIONS_MAX = 10_000;

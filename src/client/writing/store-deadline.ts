@@ -1,6 +1,6 @@
-import { allowManyListeners, type CancelSignal, onAbort } from '../../base/cancellation.js';
-import type { Clock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
+import { allowManyListeners, type CancelSignal, onAbort } from '../../base/cancellation.ts';
+import type { Clock } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
 
 /** The maximum number of writes that share a StoreDeadline. It bounds the listeners of one AbortSignal. */
 const DEADLINE_SHARERS_MAX = 128;

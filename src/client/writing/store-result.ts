@@ -1,6 +1,6 @@
 import { isGeneratorObject, isPromise } from 'node:util/types';
-import { SeqError } from '../../base/errors.js';
-import { RolledBack } from '../errors.js';
+import { SeqError } from '../../base/errors.ts';
+import { RolledBack } from '../errors.ts';
 
 const RULE = 'store must commit the record before it returns or resolves';
 

@@ -1,12 +1,12 @@
-import { SeqError } from '../../base/errors.js';
-import type { ClientCore } from '../core.js';
-import type { Counter } from '../counter.js';
-import { causeOf, closedError, RolledBack } from '../errors.js';
-import { LateCommit } from './late-commit.js';
-import { checkFunction, parseScopeOptions, type ScopeOptions } from '../options.js';
-import { outcomeOf, type Scope, type WorkOutcome, type WriteScope } from './scope.js';
-import { WorkAttempt, type Failure } from './work-attempt.js';
-import type { ScopedWrite } from './writer.js';
+import { SeqError } from '../../base/errors.ts';
+import type { ClientCore } from '../core.ts';
+import type { Counter } from '../counter.ts';
+import { causeOf, closedError, RolledBack } from '../errors.ts';
+import { LateCommit } from './late-commit.ts';
+import { checkFunction, parseScopeOptions, type ScopeOptions } from '../options.ts';
+import { outcomeOf, type Scope, type WorkOutcome, type WriteScope } from './scope.ts';
+import { WorkAttempt, type Failure } from './work-attempt.ts';
+import type { ScopedWrite } from './writer.ts';
 
 /** A serialization failure and a deadlock. With these, the database says that it did not commit. */
 const ROLLBACK_STATES: ReadonlySet<unknown> = new Set(['40001', '40P01']);

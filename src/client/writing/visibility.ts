@@ -1,8 +1,8 @@
-import type { Clock } from '../../base/clock.js';
-import { type ErrorCode, messageOf, show } from '../../base/errors.js';
-import { afterReading } from '../../rpc/client/keepalive.js';
-import { ErrorAfterCommit } from '../errors.js';
-import { showTarget, type Target } from '../routing/table.js';
+import type { Clock } from '../../base/clock.ts';
+import { type ErrorCode, messageOf, show } from '../../base/errors.ts';
+import { afterReading } from '../../rpc/client/keepalive.ts';
+import { ErrorAfterCommit } from '../errors.ts';
+import { showTarget, type Target } from '../routing/table.ts';
 
 /** The time limit of one call of `isVisible`. */
 export const VISIBILITY_TIMEOUT_MS = 2_000;

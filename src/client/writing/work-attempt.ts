@@ -1,6 +1,6 @@
-import type { Clock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import { Expired } from '../errors.js';
+import type { Clock } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import { Expired } from '../errors.ts';
 
 /** The part of a number's time that must be left for the COMMIT. */
 export const COMMIT_SHARE = 0.1;

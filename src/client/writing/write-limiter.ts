@@ -1,8 +1,8 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
-import { type CancelSignal, onAbort } from '../../base/cancellation.js';
-import type { Clock } from '../../base/clock.js';
-import type { SeqError } from '../../base/errors.js';
-import { abortedError, busyError, closedError } from '../errors.js';
+import { type CancelSignal, onAbort } from '../../base/cancellation.ts';
+import type { Clock } from '../../base/clock.ts';
+import type { SeqError } from '../../base/errors.ts';
+import { abortedError, busyError, closedError } from '../errors.ts';
 
 /** Writes are limited once late stores lead by this many, so that a few slow records do not limit the others. */
 export const LATE_SCORE_MAX = 8;

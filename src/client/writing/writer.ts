@@ -1,12 +1,12 @@
-import type { CancelSignal } from '../../base/cancellation.js';
-import type { Clock, Instant } from '../../base/clock.js';
-import { invalid, messageOf, optional, SeqError, show } from '../../base/errors.js';
-import type { Random } from '../../base/random.js';
-import type { UnderWay } from '../../base/under-way.js';
-import { longestMs, shortestMs } from '../../model/lease.js';
-import type { Calls } from '../calls.js';
-import type { DelayWarnings } from '../delay-warnings.js';
-import { abortedError, busyError, causeOf, closedError, Expired, RolledBack } from '../errors.js';
+import type { CancelSignal } from '../../base/cancellation.ts';
+import type { Clock, Instant } from '../../base/clock.ts';
+import { invalid, messageOf, optional, SeqError, show } from '../../base/errors.ts';
+import type { Random } from '../../base/random.ts';
+import type { UnderWay } from '../../base/under-way.ts';
+import { longestMs, shortestMs } from '../../model/lease.ts';
+import type { Calls } from '../calls.ts';
+import type { DelayWarnings } from '../delay-warnings.ts';
+import { abortedError, busyError, causeOf, closedError, Expired, RolledBack } from '../errors.ts';
 import {
   type CallOptions,
   checkFunction,
@@ -16,15 +16,15 @@ import {
   splitWriteOptions,
   type UidCallOptions,
   type WriteOptions,
-} from '../options.js';
-import { showTarget, type Target } from '../routing/table.js';
-import { outcomeOf, Scopes, type WorkOutcome, type WriteScope } from './scope.js';
-import { StoreDeadline } from './store-deadline.js';
-import { pendingWorkOf } from './store-result.js';
-import { type FrameOp, type Grant, reserveOp, settleOp, type SettleOutcome } from '../transport/operations.js';
-import { checkVisible, type StoredRecord } from './visibility.js';
-import { type StoreTime, WatchedWrite } from './work-attempt.js';
-import { type Permit, WriteLimiter } from './write-limiter.js';
+} from '../options.ts';
+import { showTarget, type Target } from '../routing/table.ts';
+import { outcomeOf, Scopes, type WorkOutcome, type WriteScope } from './scope.ts';
+import { StoreDeadline } from './store-deadline.ts';
+import { pendingWorkOf } from './store-result.ts';
+import { type FrameOp, type Grant, reserveOp, settleOp, type SettleOutcome } from '../transport/operations.ts';
+import { checkVisible, type StoredRecord } from './visibility.ts';
+import { type StoreTime, WatchedWrite } from './work-attempt.ts';
+import { type Permit, WriteLimiter } from './write-limiter.ts';
 
 /**
  * Stores a record under `seq`, and returns or resolves only once it is COMMITTED. `signal` is aborted when the time is

@@ -1,10 +1,10 @@
-import type { Clock } from '../../base/clock.js';
-import { refusalOf, SeqError } from '../../base/errors.js';
-import type { Outcome } from '../../model/operation.js';
-import { exchangeCall, type OpsFrame, type OpsServerStream } from '../../rpc/codec/exchange.js';
-import { type MessageStream, serverMessages } from '../../rpc/message-stream.js';
-import type { Handlers } from '../../rpc/server/service.js';
-import type { ReplyBuilder } from '../../service/reply-builder.js';
+import type { Clock } from '../../base/clock.ts';
+import { refusalOf, SeqError } from '../../base/errors.ts';
+import type { Outcome } from '../../model/operation.ts';
+import { exchangeCall, type OpsFrame, type OpsServerStream } from '../../rpc/codec/exchange.ts';
+import { type MessageStream, serverMessages } from '../../rpc/message-stream.ts';
+import type { Handlers } from '../../rpc/server/service.ts';
+import type { ReplyBuilder } from '../../service/reply-builder.ts';
 
 /** Reading from a stream pauses while this many of its frames are not fully answered. */
 export const OPEN_FRAMES_MAX = 256;

@@ -1,10 +1,10 @@
-import { SeqError } from '../../base/errors.js';
-import type { SetConnection, SetConnections } from '../../client/routing/set.js';
-import { type ClusterIdentity, identityOf, isSameCluster } from '../../model/identity.js';
-import { toUid } from '../../model/ids.js';
-import { gatewayTableOf } from '../../model/routing.js';
-import { setMapToWire, tableToWire } from '../../rpc/codec/model.js';
-import type { GetRouteRequest, GetRouteResponse } from '../../rpc/gen/seqsvr/v1/seq.js';
+import { SeqError } from '../../base/errors.ts';
+import type { SetConnection, SetConnections } from '../../client/routing/set.ts';
+import { type ClusterIdentity, identityOf, isSameCluster } from '../../model/identity.ts';
+import { toUid } from '../../model/ids.ts';
+import { gatewayTableOf } from '../../model/routing.ts';
+import { setMapToWire, tableToWire } from '../../rpc/codec/model.ts';
+import type { GetRouteRequest, GetRouteResponse } from '../../rpc/gen/seqsvr/v1/seq.ts';
 
 /**
  * Shows a gateway's callers each set as if the gateway were its only node, so that a client which routes sends

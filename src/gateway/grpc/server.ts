@@ -1,11 +1,11 @@
 import { isUtf8 } from 'node:buffer';
-import { Canceller } from '../../base/cancellation.js';
-import { every } from '../../base/clock.js';
-import { type Redirect, refusalOf, SeqError } from '../../base/errors.js';
-import { FairQueue } from '../../base/scheduler.js';
-import type { Target } from '../../client/routing/table.js';
-import { parseUid } from '../../model/ids.js';
-import { checkKeyBytes } from '../../model/keys.js';
+import { Canceller } from '../../base/cancellation.ts';
+import { every } from '../../base/clock.ts';
+import { type Redirect, refusalOf, SeqError } from '../../base/errors.ts';
+import { FairQueue } from '../../base/scheduler.ts';
+import type { Target } from '../../client/routing/table.ts';
+import { parseUid } from '../../model/ids.ts';
+import { checkKeyBytes } from '../../model/keys.ts';
 import {
   BATCH_ITEMS_MAX,
   type Cost,
@@ -14,35 +14,35 @@ import {
   type OperationOf,
   type OperationType,
   type Outcome,
-} from '../../model/operation.js';
-import { GATEWAY_ID } from '../../model/routing.js';
-import { NO_VERSION } from '../../model/version.js';
-import { sourceOfCall, holderOfCall, quotaKeyOf } from '../../rpc/auth/authenticator.js';
-import type { OpsServerStream } from '../../rpc/codec/exchange.js';
-import type { WatchServerStream } from '../../rpc/codec/seq-service.js';
-import { AdminServiceService, type CreateClusterResponse } from '../../rpc/gen/seqsvr/v1/admin.js';
-import type { ExplainCounterResponse } from '../../rpc/gen/seqsvr/v1/inspect.js';
-import { type GetRouteRequest, RouteServiceService } from '../../rpc/gen/seqsvr/v1/seq.js';
-import { OPS_TIMEOUT_DEFAULT_MS, OPS_TIMEOUT_MAX_MS } from '../../rpc/limits.js';
-import { GrpcHealth } from '../../rpc/server/health.js';
-import type { RpcServer, ServerStats } from '../../rpc/server/server.js';
-import { type CallContext, Handlers, type Service, type StartObstacle } from '../../rpc/server/service.js';
-import type { Transport } from '../../rpc/transport.js';
-import { locateName, type Locator, operationAt } from '../../service/codec.js';
-import { type BatchItems, type SeqCall, type SeqServer, seqService } from '../../service/handlers.js';
-import { type ExplainRequest, inspectService } from '../../service/inspect.js';
-import { pollsOf } from '../../service/long-poll.js';
-import { ReplyBuilder } from '../../service/reply-builder.js';
-import { RequestBudget } from '../../service/request-budget.js';
-import type { Backend, GatewayCall } from '../backend.js';
-import type { BudgetHost } from '../budget.js';
-import { GatewayPoll } from '../polls.js';
-import { type Gateway, requireBackend, unreadinessOf, unreadyError } from '../port.js';
-import { GatewayDrain, DRAIN_LIMITS } from '../drain.js';
-import { ExchangeRelay } from './exchange.js';
-import { GatewayRoutes } from './routes.js';
-import { WatchRelay } from './watch.js';
-import { type GetLocalTokenResponse, LocalServiceService } from '../../rpc/gen/seqsvr/v1/local.js';
+} from '../../model/operation.ts';
+import { GATEWAY_ID } from '../../model/routing.ts';
+import { NO_VERSION } from '../../model/version.ts';
+import { sourceOfCall, holderOfCall, quotaKeyOf } from '../../rpc/auth/authenticator.ts';
+import type { OpsServerStream } from '../../rpc/codec/exchange.ts';
+import type { WatchServerStream } from '../../rpc/codec/seq-service.ts';
+import { AdminServiceService, type CreateClusterResponse } from '../../rpc/gen/seqsvr/v1/admin.ts';
+import type { ExplainCounterResponse } from '../../rpc/gen/seqsvr/v1/inspect.ts';
+import { type GetRouteRequest, RouteServiceService } from '../../rpc/gen/seqsvr/v1/seq.ts';
+import { OPS_TIMEOUT_DEFAULT_MS, OPS_TIMEOUT_MAX_MS } from '../../rpc/limits.ts';
+import { GrpcHealth } from '../../rpc/server/health.ts';
+import type { RpcServer, ServerStats } from '../../rpc/server/server.ts';
+import { type CallContext, Handlers, type Service, type StartObstacle } from '../../rpc/server/service.ts';
+import type { Transport } from '../../rpc/transport.ts';
+import { locateName, type Locator, operationAt } from '../../service/codec.ts';
+import { type BatchItems, type SeqCall, type SeqServer, seqService } from '../../service/handlers.ts';
+import { type ExplainRequest, inspectService } from '../../service/inspect.ts';
+import { pollsOf } from '../../service/long-poll.ts';
+import { ReplyBuilder } from '../../service/reply-builder.ts';
+import { RequestBudget } from '../../service/request-budget.ts';
+import type { Backend, GatewayCall } from '../backend.ts';
+import type { BudgetHost } from '../budget.ts';
+import { GatewayPoll } from '../polls.ts';
+import { type Gateway, requireBackend, unreadinessOf, unreadyError } from '../port.ts';
+import { GatewayDrain, DRAIN_LIMITS } from '../drain.ts';
+import { ExchangeRelay } from './exchange.ts';
+import { GatewayRoutes } from './routes.ts';
+import { WatchRelay } from './watch.ts';
+import { type GetLocalTokenResponse, LocalServiceService } from '../../rpc/gen/seqsvr/v1/local.ts';
 
 /** The part of a call's time that the gateway uses, so that its error still reaches the caller. */
 const TIMEOUT_SHARE = 0.95;

@@ -1,15 +1,15 @@
-import { type Clock, every } from '../../base/clock.js';
-import { refusalOf, SeqError } from '../../base/errors.js';
-import type { Holder } from '../../base/shares.js';
-import type { Target } from '../../client/routing/table.js';
-import { type Outcome, parseAfter, type StabilityResult } from '../../model/operation.js';
-import type { Undecoded, WatchServerStream } from '../../rpc/codec/seq-service.js';
-import { failedEvent, recentToWire } from '../../rpc/codec/stability.js';
-import type { WatchCountersRequest, WatchedCounter, WatchEvent } from '../../rpc/gen/seqsvr/v1/seq.js';
-import { WATCH_HEARTBEAT_EVERY_MS, WATCHES_PER_MESSAGE_MAX } from '../../rpc/limits.js';
-import type { Handlers } from '../../rpc/server/service.js';
-import { errorToDetail } from '../../rpc/status.js';
-import type { Watches } from '../watches.js';
+import { type Clock, every } from '../../base/clock.ts';
+import { refusalOf, SeqError } from '../../base/errors.ts';
+import type { Holder } from '../../base/shares.ts';
+import type { Target } from '../../client/routing/table.ts';
+import { type Outcome, parseAfter, type StabilityResult } from '../../model/operation.ts';
+import type { Undecoded, WatchServerStream } from '../../rpc/codec/seq-service.ts';
+import { failedEvent, recentToWire } from '../../rpc/codec/stability.ts';
+import type { WatchCountersRequest, WatchedCounter, WatchEvent } from '../../rpc/gen/seqsvr/v1/seq.ts';
+import { WATCH_HEARTBEAT_EVERY_MS, WATCHES_PER_MESSAGE_MAX } from '../../rpc/limits.ts';
+import type { Handlers } from '../../rpc/server/service.ts';
+import { errorToDetail } from '../../rpc/status.ts';
+import type { Watches } from '../watches.ts';
 
 interface WatchRelayOptions {
   readonly clock: Clock;

@@ -1,15 +1,15 @@
 import type { IncomingMessage, OutgoingHttpHeaders, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
-import { Canceller } from '../../base/cancellation.js';
-import type { RoomClaim } from '../../base/room-claim.js';
-import type { Holder } from '../../base/shares.js';
-import type { UnderWay } from '../../base/under-way.js';
-import { type Listener, type PeerAddress, peerOf } from '../../rpc/server/listener.js';
-import { Budget, type BudgetHost } from '../budget.js';
-import { callerLeftError } from '../errors.js';
-import type { GatewayLimits } from './limits.js';
-import { hasBody } from './request.js';
-import { type HttpResponse, jsonText, PreparedJson } from './response.js';
+import { Canceller } from '../../base/cancellation.ts';
+import type { RoomClaim } from '../../base/room-claim.ts';
+import type { Holder } from '../../base/shares.ts';
+import type { UnderWay } from '../../base/under-way.ts';
+import { type Listener, type PeerAddress, peerOf } from '../../rpc/server/listener.ts';
+import { Budget, type BudgetHost } from '../budget.ts';
+import { callerLeftError } from '../errors.ts';
+import type { GatewayLimits } from './limits.ts';
+import { hasBody } from './request.ts';
+import { type HttpResponse, jsonText, PreparedJson } from './response.ts';
 
 /**
  * The penalty for each request that Node still parses after its connection was closed for pipelining too far. A client

@@ -1,6 +1,6 @@
-import type { CancelSignal } from '../../base/cancellation.js';
-import { optional, SeqError } from '../../base/errors.js';
-import type { Target } from '../../client/routing/table.js';
+import type { CancelSignal } from '../../base/cancellation.ts';
+import { optional, SeqError } from '../../base/errors.ts';
+import type { Target } from '../../client/routing/table.ts';
 import {
   checked,
   costOf,
@@ -12,14 +12,14 @@ import {
   type OperationType,
   type Outcome,
   type Results,
-} from '../../model/operation.js';
-import { RECENT_RANGES_MAX } from '../../model/recent.js';
-import { routeRowsOf } from '../../model/routing.js';
-import { versionToWire } from '../../rpc/codec/model.js';
-import { pollsOf } from '../../service/long-poll.js';
-import type { Backend, GatewayCall } from '../backend.js';
-import { GatewayPoll } from '../polls.js';
-import * as fields from './fields.js';
+} from '../../model/operation.ts';
+import { RECENT_RANGES_MAX } from '../../model/recent.ts';
+import { routeRowsOf } from '../../model/routing.ts';
+import { versionToWire } from '../../rpc/codec/model.ts';
+import { pollsOf } from '../../service/long-poll.ts';
+import type { Backend, GatewayCall } from '../backend.ts';
+import { GatewayPoll } from '../polls.ts';
+import * as fields from './fields.ts';
 import {
   COUNT_SCHEMA,
   type Field,
@@ -30,8 +30,8 @@ import {
   readFields,
   SEQ_SCHEMA,
   type ValuesOf,
-} from './fields.js';
-import { errorBody } from './response.js';
+} from './fields.ts';
+import { errorBody } from './response.ts';
 
 const EXAMPLE_ID = '7f9c24e8-3b12-4fef-91e0-56a2d5a24c11';
 /** The examples for readers use other counters, because a plain number would delay their stable numbers. */

@@ -1,14 +1,14 @@
-import { invalid, SeqError, show } from '../../base/errors.js';
-import { SECTIONS_MAX } from '../../model/geometry.js';
-import { parseCount, parseFloor, parseUid, SEQ_MAX, type Uid, UID_MAX } from '../../model/ids.js';
-import { KEY_BYTES_MAX, parseKey } from '../../model/keys.js';
+import { invalid, SeqError, show } from '../../base/errors.ts';
+import { SECTIONS_MAX } from '../../model/geometry.ts';
+import { parseCount, parseFloor, parseUid, SEQ_MAX, type Uid, UID_MAX } from '../../model/ids.ts';
+import { KEY_BYTES_MAX, parseKey } from '../../model/keys.ts';
 import {
   BATCH_ITEMS_MAX,
   RANGE_COUNT_MAX,
   RESERVATION_ID_BYTES_MAX,
   STABLE_WAIT_MAX_MS,
-} from '../../model/operation.js';
-import { GATEWAY_LIMITS, ROUTES_PER_PAGE_MAX, UIDS_PER_BODY_MAX } from './limits.js';
+} from '../../model/operation.ts';
+import { GATEWAY_LIMITS, ROUTES_PER_PAGE_MAX, UIDS_PER_BODY_MAX } from './limits.ts';
 
 /** JSON Schema in the dialect of OpenAPI 3.1. */
 export type JsonSchema = Readonly<Record<string, unknown>>;

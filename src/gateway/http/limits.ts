@@ -1,5 +1,5 @@
-import { LISTENER_LIMITS, type ListenerLimits } from '../../rpc/server/listener.js';
-import { DRAIN_LIMITS, type DrainLimits } from '../drain.js';
+import { LISTENER_LIMITS, type ListenerLimits } from '../../rpc/server/listener.ts';
+import { DRAIN_LIMITS, type DrainLimits } from '../drain.ts';
 
 /**
  * The limits of the HTTP port. Exceeding one yields an error status, or closes the connection if none could be

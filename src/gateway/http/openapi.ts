@@ -1,6 +1,6 @@
-import { type ErrorCode, ERRORS } from '../../base/errors.js';
-import { ACCESS } from '../../rpc/auth/access.js';
-import { type Example, endpoint, type Endpoint, ENDPOINTS } from './endpoints.js';
+import { type ErrorCode, ERRORS } from '../../base/errors.ts';
+import { ACCESS } from '../../rpc/auth/access.ts';
+import { type Example, endpoint, type Endpoint, ENDPOINTS } from './endpoints.ts';
 import {
   COUNT_SCHEMA,
   type Fields,
@@ -11,9 +11,9 @@ import {
   schemaOf,
   SEQ_SCHEMA,
   UID_SCHEMA,
-} from './fields.js';
-import { GATEWAY_LIMITS } from './limits.js';
-import { HTTP_STATUS, PreparedJson } from './response.js';
+} from './fields.ts';
+import { GATEWAY_LIMITS } from './limits.ts';
+import { HTTP_STATUS, PreparedJson } from './response.ts';
 
 /** The header and the query parameter that set a call's timeout. */
 export const READY_PATH = '/readyz';

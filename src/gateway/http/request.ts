@@ -1,11 +1,11 @@
 import type { IncomingHttpHeaders, IncomingMessage } from 'node:http';
-import { SeqError, show } from '../../base/errors.js';
-import { allowHeader, methodOf, targetOf } from '../../base/request-target.js';
-import { isLoopback } from '../../model/address.js';
-import type { RawRequest, Endpoint } from './endpoints.js';
-import type { GatewayLimits } from './limits.js';
-import { ALL_ENDPOINTS, TIMEOUT_HEADER, TIMEOUT_PARAMETER } from './openapi.js';
-import { type HttpError, httpError } from './response.js';
+import { SeqError, show } from '../../base/errors.ts';
+import { allowHeader, methodOf, targetOf } from '../../base/request-target.ts';
+import { isLoopback } from '../../model/address.ts';
+import type { RawRequest, Endpoint } from './endpoints.ts';
+import type { GatewayLimits } from './limits.ts';
+import { ALL_ENDPOINTS, TIMEOUT_HEADER, TIMEOUT_PARAMETER } from './openapi.ts';
+import { type HttpError, httpError } from './response.ts';
 
 const NO_BYTES = Buffer.alloc(0);
 /** More chunks of a body are merged, because each takes far more memory than a byte. */

@@ -1,4 +1,4 @@
-import { type ErrorCode, optional, SeqError } from '../../base/errors.js';
+import { type ErrorCode, optional, SeqError } from '../../base/errors.ts';
 
 /** The HTTP status of each error code. An HttpError overrides it with a more specific one. */
 export const HTTP_STATUS: Readonly<Record<ErrorCode, number>> = {

@@ -1,15 +1,15 @@
-import { invalid, refusalOf, SeqError, show } from '../../base/errors.js';
-import type { Target } from '../../client/routing/table.js';
-import { higherOf } from '../../client/reading/stable-tracker.js';
-import { parseUid } from '../../model/ids.js';
-import { costOf, type Outcome } from '../../model/operation.js';
-import { noRecentError } from '../../model/recent.js';
-import type { StartObstacle } from '../../rpc/server/service.js';
-import type { Backend, GatewayCall } from '../backend.js';
-import { requireBackend } from '../port.js';
-import { keyOf } from './arguments.js';
-import { CHANNELS_PER_PART, type Words } from './parser.js';
-import { bulk, bulkBytes, errorText, integer, type Reply } from './reply.js';
+import { invalid, refusalOf, SeqError, show } from '../../base/errors.ts';
+import type { Target } from '../../client/routing/table.ts';
+import { higherOf } from '../../client/reading/stable-tracker.ts';
+import { parseUid } from '../../model/ids.ts';
+import { costOf, type Outcome } from '../../model/operation.ts';
+import { noRecentError } from '../../model/recent.ts';
+import type { StartObstacle } from '../../rpc/server/service.ts';
+import type { Backend, GatewayCall } from '../backend.ts';
+import { requireBackend } from '../port.ts';
+import { keyOf } from './arguments.ts';
+import { CHANNELS_PER_PART, type Words } from './parser.ts';
+import { bulk, bulkBytes, errorText, integer, type Reply } from './reply.ts';
 
 const CHANNEL = /^(stable|early)(\+recent)?:(key|uid):/;
 /** StackExchange.Redis subscribes to this channel when it connects. */

@@ -1,11 +1,11 @@
-import { SeqError } from '../../base/errors.js';
-import { COUNTER_COMMANDS } from './counter-commands.js';
-import { info, REDIS_VERSION } from './info.js';
-import type { Words } from './parser.js';
-import { RECORD_COMMANDS } from './record-commands.js';
-import { array, bulk, bulkBytes, errorLine, integer, OK, type Reply } from './reply.js';
-import { unknown } from './refusals.js';
-import type { RedisCommand, Session } from './session.js';
+import { SeqError } from '../../base/errors.ts';
+import { COUNTER_COMMANDS } from './counter-commands.ts';
+import { info, REDIS_VERSION } from './info.ts';
+import type { Words } from './parser.ts';
+import { RECORD_COMMANDS } from './record-commands.ts';
+import { array, bulk, bulkBytes, errorLine, integer, OK, type Reply } from './reply.ts';
+import { unknown } from './refusals.ts';
+import type { RedisCommand, Session } from './session.ts';
 
 const NAME_BYTES_MAX = 256;
 /** The libraries that read an integer reply into a JavaScript number, by the name that they send. */

@@ -1,6 +1,6 @@
-import type { Instant } from '../../base/clock.js';
-import { invalid, show } from '../../base/errors.js';
-import type { Target } from '../../client/routing/table.js';
+import type { Instant } from '../../base/clock.ts';
+import { invalid, show } from '../../base/errors.ts';
+import type { Target } from '../../client/routing/table.ts';
 import {
   checked,
   costOf,
@@ -8,12 +8,12 @@ import {
   type OperationType,
   RANGE_COUNT_MAX,
   type Results,
-} from '../../model/operation.js';
-import { checkKeyAt, keyAt, targetAt, wholeAt } from './arguments.js';
-import type { Words } from './parser.js';
-import type { RedisCall } from './pipeline.js';
-import { array, bulk, integer, type Reply } from './reply.js';
-import type { RedisCommand, Session, SessionHost } from './session.js';
+} from '../../model/operation.ts';
+import { checkKeyAt, keyAt, targetAt, wholeAt } from './arguments.ts';
+import type { Words } from './parser.ts';
+import type { RedisCall } from './pipeline.ts';
+import { array, bulk, integer, type Reply } from './reply.ts';
+import type { RedisCommand, Session, SessionHost } from './session.ts';
 
 const COUNT_RANGE = { min: 1n, max: BigInt(RANGE_COUNT_MAX) };
 

@@ -1,9 +1,9 @@
-import { type NodeIdentity, nodeIdentityOf } from '../../model/identity.js';
-import { NO_FOUNDING_ID } from '../../model/sets.js';
-import { unreadinessOf } from '../port.js';
-import type { Words } from './parser.js';
-import { bulk, type Reply } from './reply.js';
-import type { Session } from './session.js';
+import { type NodeIdentity, nodeIdentityOf } from '../../model/identity.ts';
+import { NO_FOUNDING_ID } from '../../model/sets.ts';
+import { unreadinessOf } from '../port.ts';
+import type { Words } from './parser.ts';
+import { bulk, type Reply } from './reply.ts';
+import type { Session } from './session.ts';
 
 /** Clients choose their handshake by this version. It is the first with RESP3 and CLIENT SETINFO. */
 export const REDIS_VERSION = '7.2.0';

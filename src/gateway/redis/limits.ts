@@ -1,5 +1,5 @@
-import { LISTENER_LIMITS, type ListenerLimits } from '../../rpc/server/listener.js';
-import { DRAIN_LIMITS, type DrainLimits } from '../drain.js';
+import { LISTENER_LIMITS, type ListenerLimits } from '../../rpc/server/listener.ts';
+import { DRAIN_LIMITS, type DrainLimits } from '../drain.ts';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;

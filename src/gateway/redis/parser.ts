@@ -1,4 +1,4 @@
-import { SeqError } from '../../base/errors.js';
+import { SeqError } from '../../base/errors.ts';
 
 /** The size of one command. The largest valid one settles 1,000 keys of 512 bytes. */
 export const COMMAND_BYTES_MAX = 1024 * 1024;

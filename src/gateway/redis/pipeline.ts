@@ -1,8 +1,8 @@
-import { assert } from '../../base/assert.js';
-import type { Target } from '../../client/routing/table.js';
-import type { Items } from '../../client/transport/request.js';
-import type { Allocation } from '../../model/operation.js';
-import type { Reply } from './reply.js';
+import { assert } from '../../base/assert.ts';
+import type { Target } from '../../client/routing/table.ts';
+import type { Items } from '../../client/transport/request.ts';
+import type { Allocation } from '../../model/operation.ts';
+import type { Reply } from './reply.ts';
 
 /** Waiting increments of one counter are merged into a range of at most this size, which no AllocSvr limits. */
 export const MERGED_COUNT_MAX = 1_000;

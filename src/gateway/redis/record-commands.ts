@@ -1,7 +1,7 @@
-import type { Instant } from '../../base/clock.js';
-import { invalid, SeqError, show } from '../../base/errors.js';
-import type { Target } from '../../client/routing/table.js';
-import { UID_MAX } from '../../model/ids.js';
+import type { Instant } from '../../base/clock.ts';
+import { invalid, SeqError, show } from '../../base/errors.ts';
+import type { Target } from '../../client/routing/table.ts';
+import { UID_MAX } from '../../model/ids.ts';
 import {
   BATCH_ITEMS_MAX,
   costOf,
@@ -10,17 +10,17 @@ import {
   type SettleVerdict,
   STABLE_WAIT_MAX_MS,
   type StabilityResult,
-} from '../../model/operation.js';
-import { noRecentError } from '../../model/recent.js';
-import type { Poll } from '../../service/long-poll.js';
-import type { Backend, GatewayCall } from '../backend.js';
-import { GatewayPoll } from '../polls.js';
-import { targetAt, wholeAt } from './arguments.js';
-import type { Words } from './parser.js';
-import type { RedisCall } from './pipeline.js';
-import { array, bulk, errorReply, OK, type Reply } from './reply.js';
-import type { RedisCommand, Session } from './session.js';
-import { formatTicket, ifUnordered, parseId, parseTicket, type Ticket } from './ticket.js';
+} from '../../model/operation.ts';
+import { noRecentError } from '../../model/recent.ts';
+import type { Poll } from '../../service/long-poll.ts';
+import type { Backend, GatewayCall } from '../backend.ts';
+import { GatewayPoll } from '../polls.ts';
+import { targetAt, wholeAt } from './arguments.ts';
+import type { Words } from './parser.ts';
+import type { RedisCall } from './pipeline.ts';
+import { array, bulk, errorReply, OK, type Reply } from './reply.ts';
+import type { RedisCommand, Session } from './session.ts';
+import { formatTicket, ifUnordered, parseId, parseTicket, type Ticket } from './ticket.ts';
 
 /** A cancel by id follows a failed reserve, so its writer must not wait for the same dead owner a second time. */
 const CANCEL_BY_ID_TIMEOUT_MS = 1_000;

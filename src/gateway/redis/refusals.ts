@@ -1,8 +1,8 @@
-import { show } from '../../base/errors.js';
-import { setsExpiry } from './counter-commands.js';
-import type { Words } from './parser.js';
-import { errorLine, REFUSED, type Reply } from './reply.js';
-import type { RedisCommand } from './session.js';
+import { show } from '../../base/errors.ts';
+import { setsExpiry } from './counter-commands.ts';
+import type { Words } from './parser.ts';
+import { errorLine, REFUSED, type Reply } from './reply.ts';
+import type { RedisCommand } from './session.ts';
 
 /** The commands of Redis that callers may expect of a counter, with the reason why it cannot work and the cure. */
 const REFUSALS: ReadonlyMap<string, string> = new Map(

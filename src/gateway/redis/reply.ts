@@ -1,5 +1,5 @@
-import { bytesOf } from '../../base/byte-text.js';
-import type { ErrorCode, SeqError } from '../../base/errors.js';
+import { bytesOf } from '../../base/byte-text.ts';
+import type { ErrorCode, SeqError } from '../../base/errors.ts';
 
 /** An encoded reply, with one character for each byte. The forms below mean the same in RESP2 and RESP3. */
 export type Reply = string;

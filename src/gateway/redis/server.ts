@@ -1,16 +1,16 @@
 import type { Socket } from 'node:net';
-import { every, nextTurn, sleep } from '../../base/clock.js';
-import { FairQueue } from '../../base/scheduler.js';
-import { Shares } from '../../base/shares.js';
-import type { UnderWay } from '../../base/under-way.js';
-import { Listener, type ListenerStats, type PortOptions } from '../../rpc/server/listener.js';
-import type { ServerSecurity } from '../../rpc/server/server.js';
-import type { Backend } from '../backend.js';
-import type { BudgetHost } from '../budget.js';
-import type { Gateway } from '../port.js';
-import { GatewayDrain } from '../drain.js';
-import { type CommandStats, type ConnectionHost, RedisConnection } from './connection.js';
-import { REDIS_LIMITS, type RedisLimits } from './limits.js';
+import { every, nextTurn, sleep } from '../../base/clock.ts';
+import { FairQueue } from '../../base/scheduler.ts';
+import { Shares } from '../../base/shares.ts';
+import type { UnderWay } from '../../base/under-way.ts';
+import { Listener, type ListenerStats, type PortOptions } from '../../rpc/server/listener.ts';
+import type { ServerSecurity } from '../../rpc/server/server.ts';
+import type { Backend } from '../backend.ts';
+import type { BudgetHost } from '../budget.ts';
+import type { Gateway } from '../port.ts';
+import { GatewayDrain } from '../drain.ts';
+import { type CommandStats, type ConnectionHost, RedisConnection } from './connection.ts';
+import { REDIS_LIMITS, type RedisLimits } from './limits.ts';
 
 export interface RedisGatewayOptions
   extends PortOptions,

@@ -1,20 +1,20 @@
-import { Canceller } from '../../base/cancellation.js';
-import type { Instant } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import type { Target } from '../../client/routing/table.js';
-import { type Cost, type OperationOf, OPERATIONS, type OperationType, type Results } from '../../model/operation.js';
-import { authorize, type Principal } from '../../rpc/auth/access.js';
-import { type Authenticator, type CallerCredentials, sourceOf, holderOf } from '../../rpc/auth/authenticator.js';
-import type { PeerAddress } from '../../rpc/server/listener.js';
-import type { StartObstacle } from '../../rpc/server/service.js';
-import type { Backend, GatewayCall } from '../backend.js';
-import type { GatewayDrain } from '../drain.js';
-import { requireBackend } from '../port.js';
-import { type ChannelHost, Channels } from './channels.js';
-import type { RedisLimits } from './limits.js';
-import type { Words } from './parser.js';
-import type { RedisCall, Pipeline } from './pipeline.js';
-import { bulk, integer, type Reply } from './reply.js';
+import { Canceller } from '../../base/cancellation.ts';
+import type { Instant } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import type { Target } from '../../client/routing/table.ts';
+import { type Cost, type OperationOf, OPERATIONS, type OperationType, type Results } from '../../model/operation.ts';
+import { authorize, type Principal } from '../../rpc/auth/access.ts';
+import { type Authenticator, type CallerCredentials, sourceOf, holderOf } from '../../rpc/auth/authenticator.ts';
+import type { PeerAddress } from '../../rpc/server/listener.ts';
+import type { StartObstacle } from '../../rpc/server/service.ts';
+import type { Backend, GatewayCall } from '../backend.ts';
+import type { GatewayDrain } from '../drain.ts';
+import { requireBackend } from '../port.ts';
+import { type ChannelHost, Channels } from './channels.ts';
+import type { RedisLimits } from './limits.ts';
+import type { Words } from './parser.ts';
+import type { RedisCall, Pipeline } from './pipeline.ts';
+import { bulk, integer, type Reply } from './reply.ts';
 
 /** The clients for JavaScript start to round integer replies slightly below 2^53. */
 const ROUNDED_FROM = 9e15;

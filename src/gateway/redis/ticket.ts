@@ -1,8 +1,8 @@
-import { invalid, show } from '../../base/errors.js';
-import type { Target } from '../../client/routing/table.js';
-import { parseSeq, parseUid } from '../../model/ids.js';
-import { BATCH_ITEMS_MAX } from '../../model/operation.js';
-import { keyOf } from './arguments.js';
+import { invalid, show } from '../../base/errors.ts';
+import type { Target } from '../../client/routing/table.ts';
+import { parseSeq, parseUid } from '../../model/ids.ts';
+import { BATCH_ITEMS_MAX } from '../../model/operation.ts';
+import { keyOf } from './arguments.ts';
 
 const ID = /^[\w-]{1,128}$/;
 /** A writer begins an id with this if the commands of its reservation need no order among its other commands. */

@@ -1,23 +1,23 @@
-import { assert } from '../../base/assert.js';
-import type { Clock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import type { Observer } from '../../base/observer.js';
-import type { UnderWay } from '../../base/under-way.js';
-import { type ConfChange, decodeConfChange, encodeConfChange, leavesJoint } from '../conf-change.js';
-import { RaftCore, type RaftOptions } from '../core.js';
-import type { Message } from '../message.js';
-import type { AppendWork, SoftState } from '../ready.js';
-import type { ConfState, Entry, EntryId, HardState, Index, NodeId, Snapshot, Term } from '../types.js';
-import { ElectionBackoff } from './election-backoff.js';
-import { Handover } from './handover.js';
-import { type Applied, PendingProposals, PendingReads } from './pending.js';
-import type { RaftEvent, RaftStorage, StateMachine, RaftTransport } from './ports.js';
-import { DriverStats } from './stats.js';
-import { Ticker } from './ticker.js';
-import { ProposalSpans } from './tracing.js';
-import { LogWriter } from './writer.js';
+import { assert } from '../../base/assert.ts';
+import type { Clock } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import type { Observer } from '../../base/observer.ts';
+import type { UnderWay } from '../../base/under-way.ts';
+import { type ConfChange, decodeConfChange, encodeConfChange, leavesJoint } from '../conf-change.ts';
+import { RaftCore, type RaftOptions } from '../core.ts';
+import type { Message } from '../message.ts';
+import type { AppendWork, SoftState } from '../ready.ts';
+import type { ConfState, Entry, EntryId, HardState, Index, NodeId, Snapshot, Term } from '../types.ts';
+import { ElectionBackoff } from './election-backoff.ts';
+import { Handover } from './handover.ts';
+import { type Applied, PendingProposals, PendingReads } from './pending.ts';
+import type { RaftEvent, RaftStorage, StateMachine, RaftTransport } from './ports.ts';
+import { DriverStats } from './stats.ts';
+import { Ticker } from './ticker.ts';
+import { ProposalSpans } from './tracing.ts';
+import { LogWriter } from './writer.ts';
 
-export { type Applied, COMMAND_BYTES_MAX } from './pending.js';
+export { type Applied, COMMAND_BYTES_MAX } from './pending.ts';
 
 /** Applied entries kept in the log, so that a member needs no snapshot after a short outage. */
 const KEPT_ENTRIES = 10_000;

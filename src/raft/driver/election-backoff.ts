@@ -1,7 +1,7 @@
-import type { RaftCore } from '../core.js';
-import type { MessageOf } from '../message.js';
-import type { AppendWork } from '../ready.js';
-import type { NodeId, Term } from '../types.js';
+import type { RaftCore } from '../core.ts';
+import type { MessageOf } from '../message.ts';
+import type { AppendWork } from '../ready.ts';
+import type { NodeId, Term } from '../types.ts';
 
 /** The longest extension of an election, in election timeouts. It is 20 s by default. */
 const EXTENSION_MAX_ELECTIONS = 40;

@@ -1,8 +1,8 @@
-import type { Clock } from '../../base/clock.js';
-import type { RaftCore } from '../core.js';
-import { mostCaughtUp } from '../leader.js';
-import { jointCommittedIndex } from '../quorum.js';
-import type { Index, NodeId } from '../types.js';
+import type { Clock } from '../../base/clock.ts';
+import type { RaftCore } from '../core.ts';
+import { mostCaughtUp } from '../leader.ts';
+import { jointCommittedIndex } from '../quorum.ts';
+import type { Index, NodeId } from '../types.ts';
 
 /** How long a requested transfer waits for each write of a live target, in election timeouts: over four syncs. */
 export const TRANSFER_MAX_ELECTIONS = 10;

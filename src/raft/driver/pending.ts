@@ -1,12 +1,12 @@
-import { unreachable } from '../../base/assert.js';
-import type { Clock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import type { Random } from '../../base/random.js';
-import type { RaftCore } from '../core.js';
-import type { ReadState } from '../read-queue.js';
-import type { Proposed } from '../ready.js';
-import type { Entry, EntryType, Index, Term } from '../types.js';
-import type { DriverStats } from './stats.js';
+import { unreachable } from '../../base/assert.ts';
+import type { Clock } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import type { Random } from '../../base/random.ts';
+import type { RaftCore } from '../core.ts';
+import type { ReadState } from '../read-queue.ts';
+import type { Proposed } from '../ready.ts';
+import type { Entry, EntryType, Index, Term } from '../types.ts';
+import type { DriverStats } from './stats.ts';
 
 /** Maximum pending proposals, and maximum pending reads. Further calls are rejected. */
 const PENDING_MAX = 10_000;

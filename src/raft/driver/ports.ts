@@ -1,7 +1,7 @@
-import type { ConfChange } from '../conf-change.js';
-import type { LogReader } from '../log.js';
-import type { Message } from '../message.js';
-import type { ConfState, Entry, HardState, Index, NodeId, RaftRole, Term } from '../types.js';
+import type { ConfChange } from '../conf-change.ts';
+import type { LogReader } from '../log.ts';
+import type { Message } from '../message.ts';
+import type { ConfState, Entry, HardState, Index, NodeId, RaftRole, Term } from '../types.ts';
 
 /** A write to one key of the persisted state. An `undefined` value deletes the key. */
 export interface StateWrite {

@@ -1,5 +1,5 @@
-import { DurationCounts } from '../../base/histogram.js';
-import type { NodeId } from '../types.js';
+import { DurationCounts } from '../../base/histogram.ts';
+import type { NodeId } from '../types.ts';
 
 /** Statistics of the leader's heartbeats to one member. */
 export interface HeartbeatStats {

@@ -1,5 +1,5 @@
-import type { Clock } from '../../base/clock.js';
-import type { RaftCore } from '../core.js';
+import type { Clock } from '../../base/clock.ts';
+import type { RaftCore } from '../core.ts';
 
 export interface TickerOptions {
   readonly core: RaftCore;

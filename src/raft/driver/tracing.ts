@@ -1,6 +1,6 @@
-import { type Span, Tracing } from '../../base/tracing.js';
-import type { MessageOf } from '../message.js';
-import type { Index, NodeId, Term } from '../types.js';
+import { type Span, Tracing } from '../../base/tracing.ts';
+import type { MessageOf } from '../message.ts';
+import type { Index, NodeId, Term } from '../types.ts';
 
 /** Maximum open append spans per follower. Above it, the oldest span fails. */
 const APPENDS_MAX = 64;

@@ -1,10 +1,10 @@
-import { assert } from '../../base/assert.js';
-import type { Clock } from '../../base/clock.js';
-import type { Observer } from '../../base/observer.js';
-import type { AppendWork } from '../ready.js';
-import type { ConfState, Entry, HardState, Index } from '../types.js';
-import type { InstallBatch, RaftEvent, RaftStorage, StateMachine, StorageBatch } from './ports.js';
-import type { ProposalSpans } from './tracing.js';
+import { assert } from '../../base/assert.ts';
+import type { Clock } from '../../base/clock.ts';
+import type { Observer } from '../../base/observer.ts';
+import type { AppendWork } from '../ready.ts';
+import type { ConfState, Entry, HardState, Index } from '../types.ts';
+import type { InstallBatch, RaftEvent, RaftStorage, StateMachine, StorageBatch } from './ports.ts';
+import type { ProposalSpans } from './tracing.ts';
 
 /** When this many applied entries are unsaved, the state is written without waiting for an append. */
 const UNSAVED_APPLIES_MAX = 1_000;

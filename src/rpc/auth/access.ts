@@ -1,5 +1,5 @@
-import { SeqError } from '../../base/errors.js';
-import { OPERATIONS } from '../../model/operation.js';
+import { SeqError } from '../../base/errors.ts';
+import { OPERATIONS } from '../../model/operation.ts';
 
 /**
  * The roles of callers. A `client` requests numbers. `alloc` and `store` are the cluster's own nodes. An `admin`

@@ -1,4 +1,4 @@
-import type { Principal } from './access.js';
+import type { Principal } from './access.ts';
 
 /** The record of one completed administrative call. */
 export interface AuditEvent {

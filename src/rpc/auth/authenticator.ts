@@ -1,8 +1,8 @@
 import type { Metadata, ServerInterceptingCallInterface } from '@grpc/grpc-js';
-import { SeqError } from '../../base/errors.js';
-import type { Holder } from '../../base/shares.js';
-import { authorize, nameOf, type Principal, principalOfAltNames } from './access.js';
-import type { CallSource } from '../../base/caller.js';
+import { SeqError } from '../../base/errors.ts';
+import type { Holder } from '../../base/shares.ts';
+import { authorize, nameOf, type Principal, principalOfAltNames } from './access.ts';
+import type { CallSource } from '../../base/caller.ts';
 
 /** Returns the holder of a token, or `undefined` if it is unknown. Takes constant time for a given token length. */
 export type TokenLookup = (token: string) => Principal | undefined;

@@ -1,5 +1,5 @@
-import type { Clock } from '../../base/clock.js';
-import type { Lifetime } from './expiry.js';
+import type { Clock } from '../../base/clock.ts';
+import type { Lifetime } from './expiry.ts';
 
 /** The maximum number of tracked certificates. At the limit, the one that expires last is dropped. */
 export const TRACKED_CALLERS_MAX = 100;

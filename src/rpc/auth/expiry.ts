@@ -1,7 +1,7 @@
 import type { PeerCertificate } from 'node:tls';
-import { wallMsOf } from '../../base/clock.js';
-import { principalOfAltNames } from './access.js';
-import { chainFrom, type PemCertificate, readCertificates } from './tls-material.js';
+import { wallMsOf } from '../../base/clock.ts';
+import { principalOfAltNames } from './access.ts';
+import { chainFrom, type PemCertificate, readCertificates } from './tls-material.ts';
 
 /** A certificate is announced for this long before it expires, or for a tenth of its lifetime if that is shorter. */
 const ANNOUNCED_MAX_MS = 30 * 86_400_000;

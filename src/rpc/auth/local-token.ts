@@ -1,5 +1,5 @@
 import { createHash, timingSafeEqual } from 'node:crypto';
-import { SeqError } from '../../base/errors.js';
+import { SeqError } from '../../base/errors.ts';
 
 /** These reveal no secret and change nothing. A restore reads the status to learn whether the node still runs. */
 const OPEN_METHODS = new Set([

@@ -1,6 +1,6 @@
 import { createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto';
 import { isIP } from 'node:net';
-import { messageOf, SeqError } from '../../base/errors.js';
+import { messageOf, SeqError } from '../../base/errors.ts';
 
 /** The maximum length of a certificate chain. A longer one is a misconfiguration or a cycle. */
 const CHAIN_MAX = 8;

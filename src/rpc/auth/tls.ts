@@ -9,9 +9,9 @@ import {
   type Server,
   TLSSocket,
 } from 'node:tls';
-import { messageOf } from '../../base/errors.js';
-import { type Lifetime, lifetimeOf } from './expiry.js';
-import { invalidMaterial, type TlsMaterial, usableMaterial, type UsableMaterial } from './tls-material.js';
+import { messageOf } from '../../base/errors.ts';
+import { type Lifetime, lifetimeOf } from './expiry.ts';
+import { invalidMaterial, type TlsMaterial, usableMaterial, type UsableMaterial } from './tls-material.ts';
 
 /** Every current client supports TLS 1.2. TLS 1.3 is used whenever both sides support it. */
 const TLS_MIN_VERSION = 'TLSv1.2';

@@ -1,11 +1,11 @@
-import { refusalOf, SeqError } from '../../base/errors.js';
-import { identityOf } from '../../model/identity.js';
-import type { RoutingTable } from '../../model/routing.js';
-import { versionToWire } from '../codec/model.js';
-import { HealthCheckResponse_ServingStatus as Health, HealthService } from '../gen/grpc/health/v1/health.js';
-import { RouteServiceService } from '../gen/seqsvr/v1/seq.js';
-import type { Transport } from '../transport.js';
-import type { ChannelCallOptions, DialOptions } from './channel.js';
+import { refusalOf, SeqError } from '../../base/errors.ts';
+import { identityOf } from '../../model/identity.ts';
+import type { RoutingTable } from '../../model/routing.ts';
+import { versionToWire } from '../codec/model.ts';
+import { HealthCheckResponse_ServingStatus as Health, HealthService } from '../gen/grpc/health/v1/health.ts';
+import { RouteServiceService } from '../gen/seqsvr/v1/seq.ts';
+import type { Transport } from '../transport.ts';
+import type { ChannelCallOptions, DialOptions } from './channel.ts';
 
 interface ProbeOptions extends Pick<DialOptions, 'address' | 'via' | 'clock'> {
   readonly id: string;

@@ -1,9 +1,9 @@
-import type { Clock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import { sumUnderWay, type UnderWay } from '../../base/under-way.js';
-import type { CallTarget } from '../misdirected.js';
-import type { Transport } from '../transport.js';
-import { type Channel, type ChannelCallOptions, type DialSecurity, GrpcChannel } from './channel.js';
+import type { Clock } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import { sumUnderWay, type UnderWay } from '../../base/under-way.ts';
+import type { CallTarget } from '../misdirected.ts';
+import type { Transport } from '../transport.ts';
+import { type Channel, type ChannelCallOptions, type DialSecurity, GrpcChannel } from './channel.ts';
 
 /** The half of a Transport that makes calls. Using it keeps the servers' code out of the client's package. */
 export interface Dialer extends Pick<Transport, 'channel'> {

@@ -13,22 +13,22 @@ import {
   type ServiceError,
   status,
 } from '@grpc/grpc-js';
-import type { CancelSignal } from '../../base/cancellation.js';
-import { backgroundClock, type Clock } from '../../base/clock.js';
-import { optional, SeqError } from '../../base/errors.js';
-import { type Span, Tracing } from '../../base/tracing.js';
-import type { UnderWay } from '../../base/under-way.js';
-import { bareHostOf } from '../../model/address.js';
-import { REQUEST_HEADER } from '../auth/audit.js';
-import { COUNTED_HEADER } from '../auth/authenticator.js';
-import type { TlsIdentity } from '../auth/tls.js';
-import { RESPONSE_BYTES_MAX } from '../limits.js';
-import { type CallTarget, setTarget } from '../misdirected.js';
-import { controlSockets } from '../server/grpc-internals.js';
-import { errorFromWire, isFromServer } from '../status.js';
-import { processHosts } from './host-cache.js';
-import { timeoutFactorAt, SilenceDetector } from './keepalive.js';
-import { resolvedTargetOf, RESOLVER_OPTION, type ResolverContext } from './resolver.js';
+import type { CancelSignal } from '../../base/cancellation.ts';
+import { backgroundClock, type Clock } from '../../base/clock.ts';
+import { optional, SeqError } from '../../base/errors.ts';
+import { type Span, Tracing } from '../../base/tracing.ts';
+import type { UnderWay } from '../../base/under-way.ts';
+import { bareHostOf } from '../../model/address.ts';
+import { REQUEST_HEADER } from '../auth/audit.ts';
+import { COUNTED_HEADER } from '../auth/authenticator.ts';
+import type { TlsIdentity } from '../auth/tls.ts';
+import { RESPONSE_BYTES_MAX } from '../limits.ts';
+import { type CallTarget, setTarget } from '../misdirected.ts';
+import { controlSockets } from '../server/grpc-internals.ts';
+import { errorFromWire, isFromServer } from '../status.ts';
+import { processHosts } from './host-cache.ts';
+import { timeoutFactorAt, SilenceDetector } from './keepalive.ts';
+import { resolvedTargetOf, RESOLVER_OPTION, type ResolverContext } from './resolver.ts';
 
 /** Maximum replaced connections that still carry calls. Above it, the oldest is closed and its calls fail. */
 const RETIRED_MAX = 8;

@@ -1,6 +1,6 @@
 import { isIP } from 'node:net';
 import { experimental } from '@grpc/grpc-js';
-import { bareHostOf, isDialable } from '../../model/address.js';
+import { bareHostOf, isDialable } from '../../model/address.ts';
 
 /** The maximum number of remembered names. Above it, the one whose lookup is oldest is forgotten. */
 export const HOSTS_MAX = 4_096;

@@ -1,5 +1,5 @@
-import type { Clock } from '../../base/clock.js';
-import { GrowingTimeout } from '../../base/growing-timeout.js';
+import type { Clock } from '../../base/clock.ts';
+import { GrowingTimeout } from '../../base/growing-timeout.ts';
 
 /** A connection is replaced when its calls get no reply for this long. This is less than one attempt's timeout. */
 export const SILENT_MS = 900;

@@ -1,10 +1,10 @@
 import type { ClientDuplexStream, ClientReadableStream, MethodDefinition } from '@grpc/grpc-js';
-import type { Clock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import type { Observer } from '../../base/observer.js';
-import type { UnderWay } from '../../base/under-way.js';
-import type { Transport } from '../transport.js';
-import type { ChannelCallOptions, Channel, StreamError } from './channel.js';
+import type { Clock } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import type { Observer } from '../../base/observer.ts';
+import type { UnderWay } from '../../base/under-way.ts';
+import type { Transport } from '../transport.ts';
+import type { ChannelCallOptions, Channel, StreamError } from './channel.ts';
 
 /** A completed call or an opened stream. */
 export interface LoggedCall {

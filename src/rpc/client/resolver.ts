@@ -1,7 +1,7 @@
 import { type ChannelOptions, experimental } from '@grpc/grpc-js';
-import type { backgroundClock } from '../../base/clock.js';
-import { splitAddress } from '../../model/address.js';
-import type { HostCache, LookupResult } from './host-cache.js';
+import type { backgroundClock } from '../../base/clock.ts';
+import { splitAddress } from '../../model/address.ts';
+import type { HostCache, LookupResult } from './host-cache.ts';
 
 /** The scheme of the targets that CachingResolver resolves. Other users of grpc-js in the process are not affected. */
 const RESOLVER_SCHEME = 'seqsvr-dns';

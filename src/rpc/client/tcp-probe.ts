@@ -1,8 +1,8 @@
 import { connect, isIP } from 'node:net';
-import type { Clock } from '../../base/clock.js';
-import { bareHostOf, isDialable, splitAddress } from '../../model/address.js';
-import { processHosts } from './host-cache.js';
-import { afterReading } from './keepalive.js';
+import type { Clock } from '../../base/clock.ts';
+import { bareHostOf, isDialable, splitAddress } from '../../model/address.ts';
+import { processHosts } from './host-cache.ts';
+import { afterReading } from './keepalive.ts';
 
 /** Leaves time for TCP to repeat a lost first packet. */
 export const PROBE_TIMEOUT_MS = 1_500;

@@ -1,14 +1,14 @@
 import type { ClientDuplexStream, MethodDefinition, ServerDuplexStream } from '@grpc/grpc-js';
-import { InvariantError } from '../../base/assert.js';
-import { restoreMissingGlobals } from '../../base/globals.js';
-import { invalid, SeqError } from '../../base/errors.js';
-import { RECENT_RANGES_MAX, type RecentRange } from '../../model/recent.js';
-import { NO_VERSION, type Version } from '../../model/version.js';
-import type * as common from '../gen/seqsvr/v1/common.js';
-import { ErrorDetail } from '../gen/seqsvr/v1/common.js';
-import * as wire from '../gen/seqsvr/v1/seq.js';
-import { OPS_PER_FRAME_MAX, TEXT_BYTES_PER_FRAME_MAX } from '../limits.js';
-import { numberFromWire, versionFromWire } from './model.js';
+import { InvariantError } from '../../base/assert.ts';
+import { restoreMissingGlobals } from '../../base/globals.ts';
+import { invalid, SeqError } from '../../base/errors.ts';
+import { RECENT_RANGES_MAX, type RecentRange } from '../../model/recent.ts';
+import { NO_VERSION, type Version } from '../../model/version.ts';
+import type * as common from '../gen/seqsvr/v1/common.ts';
+import { ErrorDetail } from '../gen/seqsvr/v1/common.ts';
+import * as wire from '../gen/seqsvr/v1/seq.ts';
+import { OPS_PER_FRAME_MAX, TEXT_BYTES_PER_FRAME_MAX } from '../limits.ts';
+import { numberFromWire, versionFromWire } from './model.ts';
 import {
   asIs,
   Column,
@@ -22,8 +22,8 @@ import {
   viewOf,
   WireCursor,
   WireWriter,
-} from './protobuf.js';
-import { checkTags, tableField } from './seq-service.js';
+} from './protobuf.ts';
+import { checkTags, tableField } from './seq-service.ts';
 
 // This module already decodes a message while it loads.
 restoreMissingGlobals();

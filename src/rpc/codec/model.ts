@@ -1,7 +1,7 @@
-import { optional } from '../../base/errors.js';
-import { type Alarm, type ActiveAlarms, parseAlarmKind } from '../../model/alarms.js';
-import type { OwnCeiling } from '../../model/ceilings.js';
-import { checkGeometry, type Geometry, sectionCountOf, SECTIONS_MAX } from '../../model/geometry.js';
+import { optional } from '../../base/errors.ts';
+import { type Alarm, type ActiveAlarms, parseAlarmKind } from '../../model/alarms.ts';
+import type { OwnCeiling } from '../../model/ceilings.ts';
+import { checkGeometry, type Geometry, sectionCountOf, SECTIONS_MAX } from '../../model/geometry.ts';
 import {
   type Epoch,
   parseAllocId,
@@ -12,7 +12,7 @@ import {
   type Slot,
   toEpoch,
   toSectionId,
-} from '../../model/ids.js';
+} from '../../model/ids.ts';
 import {
   checkKeySlots,
   KEY_SECTIONS_MAX,
@@ -21,20 +21,20 @@ import {
   type KeySlots,
   type SectionLayout,
   totalSectionCountOf,
-} from '../../model/keys.js';
-import { checkLeaseTerms, DEFAULT_LEASE_TERMS, type LeaseTerms, waitMsOf } from '../../model/lease.js';
-import { parsePolicy, type Policy } from '../../model/policy.js';
-import type { ChangedRange, RoutingDelta } from '../../model/routing-delta.js';
-import { type RoutingTable, type SectionRange, splitRanges } from '../../model/routing.js';
-import { parseSetMap, type SetMap } from '../../model/sets.js';
-import { checkWriteTimeout, type WriteTerms } from '../../model/stable.js';
-import { NO_VERSION, type Version } from '../../model/version.js';
-import type { IncomingRange, WindowRange } from '../../model/window.js';
-import type { Alarm as WireAlarm, DisarmAlarmsRequest, DisarmAlarmsResponse } from '../gen/seqsvr/v1/admin.js';
-import type * as common from '../gen/seqsvr/v1/common.js';
-import type * as log from '../gen/seqsvr/v1/log.js';
-import type * as store from '../gen/seqsvr/v1/store.js';
-import { protocolError } from './protobuf.js';
+} from '../../model/keys.ts';
+import { checkLeaseTerms, DEFAULT_LEASE_TERMS, type LeaseTerms, waitMsOf } from '../../model/lease.ts';
+import { parsePolicy, type Policy } from '../../model/policy.ts';
+import type { ChangedRange, RoutingDelta } from '../../model/routing-delta.ts';
+import { type RoutingTable, type SectionRange, splitRanges } from '../../model/routing.ts';
+import { parseSetMap, type SetMap } from '../../model/sets.ts';
+import { checkWriteTimeout, type WriteTerms } from '../../model/stable.ts';
+import { NO_VERSION, type Version } from '../../model/version.ts';
+import type { IncomingRange, WindowRange } from '../../model/window.ts';
+import type { Alarm as WireAlarm, DisarmAlarmsRequest, DisarmAlarmsResponse } from '../gen/seqsvr/v1/admin.ts';
+import type * as common from '../gen/seqsvr/v1/common.ts';
+import type * as log from '../gen/seqsvr/v1/log.ts';
+import type * as store from '../gen/seqsvr/v1/store.ts';
+import { protocolError } from './protobuf.ts';
 
 /**
  * Converts between protobuf messages and model values. This is the only place where a wire uint64 becomes a checked

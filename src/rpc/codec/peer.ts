@@ -1,18 +1,18 @@
 import { crc32 } from 'node:zlib';
 import type { MethodDefinition, ServerDuplexStream } from '@grpc/grpc-js';
-import { SeqError } from '../../base/errors.js';
-import type { ConfState, EntryId, NodeId, Term } from '../../raft/types.js';
-import type * as wire from '../gen/seqsvr/v1/raft.js';
+import { SeqError } from '../../base/errors.ts';
+import type { ConfState, EntryId, NodeId, Term } from '../../raft/types.ts';
+import type * as wire from '../gen/seqsvr/v1/raft.ts';
 import {
   DeliverRequest,
   DeliverResponse,
   PeerServiceService,
   SnapshotRequest,
   SnapshotResponse,
-} from '../gen/seqsvr/v1/raft.js';
-import type { Service } from '../server/service.js';
-import { numberFromWire, logPositionFromWire } from './model.js';
-import { asIs, protocolError } from './protobuf.js';
+} from '../gen/seqsvr/v1/raft.ts';
+import type { Service } from '../server/service.ts';
+import { numberFromWire, logPositionFromWire } from './model.ts';
+import { asIs, protocolError } from './protobuf.ts';
 
 /** Tag of field 15, a fixed32: the last field of every frame. */
 const CRC_TAG = (15 << 3) | 5;

@@ -1,7 +1,7 @@
 import { endianness } from 'node:os';
-import { SeqError } from '../../base/errors.js';
-import { toBigInt } from '../../base/uint64.js';
-import { writeText } from '../../model/keys.js';
+import { SeqError } from '../../base/errors.ts';
+import { toBigInt } from '../../base/uint64.ts';
+import { writeText } from '../../model/keys.ts';
 
 /**
  * Protobuf primitives for the hand-written codecs. Numbers are at most 2^53-1. Only length-delimited fields may have a

@@ -1,10 +1,10 @@
-import { unreachable } from '../../base/assert.js';
-import type { Append, Body, Message, Vote } from '../../raft/message.js';
-import type { Entry, EntryType, Index, Proposal, Term } from '../../raft/types.js';
-import * as wire from '../gen/seqsvr/v1/raft.js';
-import { numberFromWire, logPositionFromWire } from './model.js';
-import { deliverRequest } from './peer.js';
-import { protocolError } from './protobuf.js';
+import { unreachable } from '../../base/assert.ts';
+import type { Append, Body, Message, Vote } from '../../raft/message.ts';
+import type { Entry, EntryType, Index, Proposal, Term } from '../../raft/types.ts';
+import * as wire from '../gen/seqsvr/v1/raft.ts';
+import { numberFromWire, logPositionFromWire } from './model.ts';
+import { deliverRequest } from './peer.ts';
+import { protocolError } from './protobuf.ts';
 
 /** Any Raft message except a snapshot, which has its own stream (peer.ts). */
 export type FramedMessage = Exclude<Message, { type: 'snapshot' }>;

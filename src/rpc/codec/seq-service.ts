@@ -1,17 +1,17 @@
 import { isUtf8 } from 'node:buffer';
 import { BinaryReader } from '@bufbuild/protobuf/wire';
 import type { MethodDefinition, ServerDuplexStream } from '@grpc/grpc-js';
-import { SeqError } from '../../base/errors.js';
-import { RoutingTable } from '../gen/seqsvr/v1/common.js';
+import { SeqError } from '../../base/errors.ts';
+import { RoutingTable } from '../gen/seqsvr/v1/common.ts';
 import {
   NextManyRequest,
   NextManyResponse,
   SeqServiceService,
   type WatchCountersRequest,
   type WatchCountersResponse,
-} from '../gen/seqsvr/v1/seq.js';
-import { KEYS_REQUEST_BYTES_MAX, UIDS_PER_REQUEST_MAX } from '../limits.js';
-import { asIs, CONTINUATION_BIT, nested, WireWriter } from './protobuf.js';
+} from '../gen/seqsvr/v1/seq.ts';
+import { KEYS_REQUEST_BYTES_MAX, UIDS_PER_REQUEST_MAX } from '../limits.ts';
+import { asIs, CONTINUATION_BIT, nested, WireWriter } from './protobuf.ts';
 
 /** Decodes a message that has arrived. */
 export type Undecoded<Request> = () => Request | SeqError;

@@ -1,6 +1,6 @@
-import type { RecentRange } from '../../model/recent.js';
-import type { ErrorDetail } from '../gen/seqsvr/v1/common.js';
-import type { RecentNumbers, WatchEvent } from '../gen/seqsvr/v1/seq.js';
+import type { RecentRange } from '../../model/recent.ts';
+import type { ErrorDetail } from '../gen/seqsvr/v1/common.ts';
+import type { RecentNumbers, WatchEvent } from '../gen/seqsvr/v1/seq.ts';
 
 export function recentToWire(ranges: readonly RecentRange[] | undefined): RecentNumbers | undefined {
   return ranges && { ranges: [...ranges] };

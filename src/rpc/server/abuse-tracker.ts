@@ -1,4 +1,4 @@
-import type { Clock } from '../../base/clock.js';
+import type { Clock } from '../../base/clock.ts';
 
 /** An address is blocked when its fault count reaches this value. */
 export const FAULTS_MAX = 256;

@@ -1,5 +1,5 @@
-import type { Clock } from '../../base/clock.js';
-import { FairQueue } from '../../base/scheduler.js';
+import type { Clock } from '../../base/clock.ts';
+import { FairQueue } from '../../base/scheduler.ts';
 
 /** New connections delay each admission by at most this many turns of the event loop. */
 export const ADMISSION_DELAY_TURNS_MAX = 8;

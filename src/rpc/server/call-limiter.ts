@@ -7,21 +7,21 @@ import {
   type ServiceDefinition,
   status,
 } from '@grpc/grpc-js';
-import type { Clock } from '../../base/clock.js';
-import { refusalOf } from '../../base/errors.js';
-import type { Observer } from '../../base/observer.js';
-import { Shares } from '../../base/shares.js';
-import type { UnderWay } from '../../base/under-way.js';
-import { ACCESS, authorize, authorizeRequest, type Principal } from '../auth/access.js';
-import { type AuditEvent, REQUEST_HEADER, requestIdOf, summaryOf, callerFields } from '../auth/audit.js';
-import { type Authenticator, type CallerContext, holderOf } from '../auth/authenticator.js';
-import { MessageReader, ReceiveBudget } from '../message-reader.js';
-import { offerRawCall } from '../message-stream.js';
-import { errorToWire } from '../status.js';
-import type { Listener as PortListener, PeerAddress } from './listener.js';
-import { encodingOf, http2StreamOf, readMessagesWith } from './grpc-internals.js';
-import { type CallStats, MethodStats } from './method-stats.js';
-import type { LocalTokenGuard } from '../auth/local-token.js';
+import type { Clock } from '../../base/clock.ts';
+import { refusalOf } from '../../base/errors.ts';
+import type { Observer } from '../../base/observer.ts';
+import { Shares } from '../../base/shares.ts';
+import type { UnderWay } from '../../base/under-way.ts';
+import { ACCESS, authorize, authorizeRequest, type Principal } from '../auth/access.ts';
+import { type AuditEvent, REQUEST_HEADER, requestIdOf, summaryOf, callerFields } from '../auth/audit.ts';
+import { type Authenticator, type CallerContext, holderOf } from '../auth/authenticator.ts';
+import { MessageReader, ReceiveBudget } from '../message-reader.ts';
+import { offerRawCall } from '../message-stream.ts';
+import { errorToWire } from '../status.ts';
+import type { Listener as PortListener, PeerAddress } from './listener.ts';
+import { encodingOf, http2StreamOf, readMessagesWith } from './grpc-internals.ts';
+import { type CallStats, MethodStats } from './method-stats.ts';
+import type { LocalTokenGuard } from '../auth/local-token.ts';
 
 /**
  * The unary methods whose calls may wait for a minute. They have limits of their own, so that they never block other

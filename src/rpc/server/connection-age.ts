@@ -1,7 +1,7 @@
 import { X509Certificate } from 'node:crypto';
 import type { Socket } from 'node:net';
-import { type Clock, every, wallMsOf } from '../../base/clock.js';
-import { certificateOf, type TlsIdentity } from '../auth/tls.js';
+import { type Clock, every, wallMsOf } from '../../base/clock.ts';
+import { certificateOf, type TlsIdentity } from '../auth/tls.ts';
 
 /** Maximum age of a connection. On reconnecting, a client resolves the address and is counted and verified again. */
 export const MAX_CONNECTION_AGE_MS = 86_400_000;

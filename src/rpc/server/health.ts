@@ -1,13 +1,13 @@
 import { type sendUnaryData, type ServerUnaryCall, type ServerWritableStream, status } from '@grpc/grpc-js';
-import { type Clock, every } from '../../base/clock.js';
+import { type Clock, every } from '../../base/clock.ts';
 import {
   type HealthCheckRequest,
   type HealthCheckResponse,
   HealthCheckResponse_ServingStatus as Serving,
   HealthService,
-} from '../gen/grpc/health/v1/health.js';
-import { detailsOf } from '../status.js';
-import type { Handlers, Service } from './service.js';
+} from '../gen/grpc/health/v1/health.ts';
+import { detailsOf } from '../status.ts';
+import type { Handlers, Service } from './service.ts';
 
 type HealthWatcher = ServerWritableStream<HealthCheckRequest, HealthCheckResponse>;
 

@@ -1,6 +1,6 @@
 import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
-import { Listener, type PortOptions, type Served } from './listener.js';
+import { Listener, type PortOptions, type Served } from './listener.ts';
 
 type Http1Handler = (request: IncomingMessage, response: ServerResponse) => void;
 

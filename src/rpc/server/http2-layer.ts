@@ -6,14 +6,14 @@ import {
   type ServerHttp2Stream,
 } from 'node:http2';
 import type { Server } from '@grpc/grpc-js';
-import { type Clock, nextTurn, TIMER_MAX_MS } from '../../base/clock.js';
-import { FairQueue } from '../../base/scheduler.js';
-import { FAULTS_MAX } from './abuse-tracker.js';
-import { type CallLimiter, CALLS_PER_ADDRESS_MAX, LONG_POLL_PATHS } from './call-limiter.js';
-import { type Listener, type PeerAddress, peerOf } from './listener.js';
-import { http2ServersOf, noteStream } from './grpc-internals.js';
-import type { Service } from './service.js';
-import { timeoutMsOf, UnaryFastPath } from './unary.js';
+import { type Clock, nextTurn, TIMER_MAX_MS } from '../../base/clock.ts';
+import { FairQueue } from '../../base/scheduler.ts';
+import { FAULTS_MAX } from './abuse-tracker.ts';
+import { type CallLimiter, CALLS_PER_ADDRESS_MAX, LONG_POLL_PATHS } from './call-limiter.ts';
+import { type Listener, type PeerAddress, peerOf } from './listener.ts';
+import { http2ServersOf, noteStream } from './grpc-internals.ts';
+import type { Service } from './service.ts';
+import { timeoutMsOf, UnaryFastPath } from './unary.ts';
 
 /** Maximum header size per call (RFC 9113, 6.5.2); enough for a path, a deadline, a token and a trace. */
 export const HEADERS_MAX_BYTES = 16 * 1024;

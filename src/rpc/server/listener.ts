@@ -1,11 +1,11 @@
 import { type AddressInfo, createServer, type Server, type Socket } from 'node:net';
-import type { Clock } from '../../base/clock.js';
-import { cannotListen, splitAddress } from '../../model/address.js';
-import { principalOfAltNames } from '../auth/access.js';
-import { certificateOf, TlsAcceptor, type TlsAcceptorOptions, type TlsIdentity } from '../auth/tls.js';
-import { AbuseTracker, ADDRESSES_MAX } from './abuse-tracker.js';
-import { ConnectionAgeLimiter, MAX_CONNECTION_AGE_MS } from './connection-age.js';
-import { FileLimit } from './file-limit.js';
+import type { Clock } from '../../base/clock.ts';
+import { cannotListen, splitAddress } from '../../model/address.ts';
+import { principalOfAltNames } from '../auth/access.ts';
+import { certificateOf, TlsAcceptor, type TlsAcceptorOptions, type TlsIdentity } from '../auth/tls.ts';
+import { AbuseTracker, ADDRESSES_MAX } from './abuse-tracker.ts';
+import { ConnectionAgeLimiter, MAX_CONNECTION_AGE_MS } from './connection-age.ts';
+import { FileLimit } from './file-limit.ts';
 
 /** The listen backlog is large because all clients reconnect at once after a restart. */
 const BACKLOG = 4_096;

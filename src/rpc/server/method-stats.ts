@@ -1,4 +1,4 @@
-import { bucketOf, DURATION_BUCKETS } from '../../base/histogram.js';
+import { bucketOf, DURATION_BUCKETS } from '../../base/histogram.ts';
 
 /** gRPC's status codes are 0 to 16. */
 const CODE_COUNT = 17;

@@ -1,5 +1,5 @@
 import type { Socket } from 'node:net';
-import { type Clock, nextTurn } from '../../base/clock.js';
+import { type Clock, nextTurn } from '../../base/clock.ts';
 
 /**
  * How long a new connection may take to send its preface. A busy client may need seconds to notice that it is

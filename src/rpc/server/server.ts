@@ -2,18 +2,18 @@ import type { ServerHttp2Session } from 'node:http2';
 import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
 import { Server, ServerCredentials, type ServerOptions } from '@grpc/grpc-js';
-import { nextTurn } from '../../base/clock.js';
-import type { Observer } from '../../base/observer.js';
-import type { UnderWay } from '../../base/under-way.js';
-import type { AuditEvent } from '../auth/audit.js';
-import type { Authenticator } from '../auth/authenticator.js';
-import type { LocalTokenGuard } from '../auth/local-token.js';
-import { RESPONSE_BYTES_MAX } from '../limits.js';
-import { AdmissionQueue } from './admission.js';
-import { CallLimiter } from './call-limiter.js';
-import { MAX_CONNECTION_AGE_MS } from './connection-age.js';
-import { hasInternals } from './grpc-internals.js';
-import { CALLS_PER_CONNECTION_MAX, installHttp2Layer } from './http2-layer.js';
+import { nextTurn } from '../../base/clock.ts';
+import type { Observer } from '../../base/observer.ts';
+import type { UnderWay } from '../../base/under-way.ts';
+import type { AuditEvent } from '../auth/audit.ts';
+import type { Authenticator } from '../auth/authenticator.ts';
+import type { LocalTokenGuard } from '../auth/local-token.ts';
+import { RESPONSE_BYTES_MAX } from '../limits.ts';
+import { AdmissionQueue } from './admission.ts';
+import { CallLimiter } from './call-limiter.ts';
+import { MAX_CONNECTION_AGE_MS } from './connection-age.ts';
+import { hasInternals } from './grpc-internals.ts';
+import { CALLS_PER_CONNECTION_MAX, installHttp2Layer } from './http2-layer.ts';
 import {
   Listener,
   LISTENER_LIMITS,
@@ -22,10 +22,10 @@ import {
   peerOf,
   type PortOptions,
   type Served,
-} from './listener.js';
-import { type CallStats, type MethodCounts, sumMethods } from './method-stats.js';
-import { awaitPreface } from './preface.js';
-import type { Service } from './service.js';
+} from './listener.ts';
+import { type CallStats, type MethodCounts, sumMethods } from './method-stats.ts';
+import { awaitPreface } from './preface.ts';
+import type { Service } from './service.ts';
 
 /** The default for `maxRequestBytes`. */
 const REQUEST_BYTES_MAX = 4 * 1024 * 1024;

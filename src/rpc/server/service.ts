@@ -10,16 +10,16 @@ import {
   status,
   type UntypedServiceImplementation,
 } from '@grpc/grpc-js';
-import type { Clock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import type { Holder } from '../../base/shares.js';
-import { Tracing } from '../../base/tracing.js';
-import type { Version } from '../../model/version.js';
-import { nameOf } from '../auth/access.js';
-import { type CallerContext, sourceOfCall, holderOfCall, quotaKeyOf } from '../auth/authenticator.js';
-import { type OwnName, requireTarget, targetClusterOf } from '../misdirected.js';
-import { errorToWire } from '../status.js';
-import type { CallSource } from '../../base/caller.js';
+import type { Clock } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import type { Holder } from '../../base/shares.ts';
+import { Tracing } from '../../base/tracing.ts';
+import type { Version } from '../../model/version.ts';
+import { nameOf } from '../auth/access.ts';
+import { type CallerContext, sourceOfCall, holderOfCall, quotaKeyOf } from '../auth/authenticator.ts';
+import { type OwnName, requireTarget, targetClusterOf } from '../misdirected.ts';
+import { errorToWire } from '../status.ts';
+import type { CallSource } from '../../base/caller.ts';
 
 export interface Service {
   readonly definition: ServiceDefinition;

@@ -7,14 +7,14 @@ import {
   type ServiceDefinition,
   status,
 } from '@grpc/grpc-js';
-import { InvariantError } from '../../base/assert.js';
-import type { Clock } from '../../base/clock.js';
-import { messageOf, optional } from '../../base/errors.js';
-import { certificateOf } from '../auth/tls.js';
-import { type MessageReader, PREFIX_BYTES, writeMessage } from '../message-reader.js';
-import { type CallLimiter, discardRest, type InterceptingListener, type Status } from './call-limiter.js';
-import type { PeerAddress } from './listener.js';
-import { DEADLINE_MAX_MS, type HandlerCall, type Service } from './service.js';
+import { InvariantError } from '../../base/assert.ts';
+import type { Clock } from '../../base/clock.ts';
+import { messageOf, optional } from '../../base/errors.ts';
+import { certificateOf } from '../auth/tls.ts';
+import { type MessageReader, PREFIX_BYTES, writeMessage } from '../message-reader.ts';
+import { type CallLimiter, discardRest, type InterceptingListener, type Status } from './call-limiter.ts';
+import type { PeerAddress } from './listener.ts';
+import { DEADLINE_MAX_MS, type HandlerCall, type Service } from './service.ts';
 
 /**
  * A request up to this size is not charged to the receive budget while it waits for the end of its stream. The call

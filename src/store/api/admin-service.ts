@@ -1,14 +1,14 @@
 import { resolve } from 'node:path';
-import type { Clock } from '../../base/clock.js';
-import { optional, SeqError, show } from '../../base/errors.js';
-import type { Observer } from '../../base/observer.js';
-import { isWildcard, splitAddress } from '../../model/address.js';
-import type { ActiveAlarms } from '../../model/alarms.js';
-import { isReasonFor } from '../../model/audit-reason.js';
-import { NEWEST_LEVEL, outdatedNodeError } from '../../model/cluster-level.js';
-import { type Incarnation, parseName } from '../../model/ids.js';
-import { keySectionCountOf } from '../../model/keys.js';
-import { alarmsToWire, disarm, leaseTermsToWire, versionToWire } from '../../rpc/codec/model.js';
+import type { Clock } from '../../base/clock.ts';
+import { optional, SeqError, show } from '../../base/errors.ts';
+import type { Observer } from '../../base/observer.ts';
+import { isWildcard, splitAddress } from '../../model/address.ts';
+import type { ActiveAlarms } from '../../model/alarms.ts';
+import { isReasonFor } from '../../model/audit-reason.ts';
+import { NEWEST_LEVEL, outdatedNodeError } from '../../model/cluster-level.ts';
+import { type Incarnation, parseName } from '../../model/ids.ts';
+import { keySectionCountOf } from '../../model/keys.ts';
+import { alarmsToWire, disarm, leaseTermsToWire, versionToWire } from '../../rpc/codec/model.ts';
 import {
   type AddMemberRequest,
   type AddMemberResponse,
@@ -47,21 +47,21 @@ import {
   type CheckBackupResponse,
   type RequestBackupRequest,
   type RequestBackupResponse,
-} from '../../rpc/gen/seqsvr/v1/admin.js';
-import type { CallContext, Handlers, Service } from '../../rpc/server/service.js';
-import type { LeaseAuthority, PlacementPort } from '../arbiter-port.js';
-import { HOLD_REASON_MAX, type LevelKeeper } from '../cluster-level.js';
-import type { StoreEvent } from '../events.js';
-import type { MembershipAdmin, MemberView } from '../membership.js';
-import type { AgeGuard } from '../age-guard.js';
-import { BUMP_MAX } from '../../model/jump.js';
-import { isRecovered } from '../snapshot/restart-state.js';
-import { wasRemoved } from '../state/lift.js';
-import { type CopiedNode, SnapshotSource } from '../snapshot/source.js';
-import type { StoreState } from '../state/state.js';
-import type { Identity } from '../storage/data-dir.js';
-import type { RouteHistory } from './route-history.js';
-import { inSlices } from '../../base/slices.js';
+} from '../../rpc/gen/seqsvr/v1/admin.ts';
+import type { CallContext, Handlers, Service } from '../../rpc/server/service.ts';
+import type { LeaseAuthority, PlacementPort } from '../arbiter-port.ts';
+import { HOLD_REASON_MAX, type LevelKeeper } from '../cluster-level.ts';
+import type { StoreEvent } from '../events.ts';
+import type { MembershipAdmin, MemberView } from '../membership.ts';
+import type { AgeGuard } from '../age-guard.ts';
+import { BUMP_MAX } from '../../model/jump.ts';
+import { isRecovered } from '../snapshot/restart-state.ts';
+import { wasRemoved } from '../state/lift.ts';
+import { type CopiedNode, SnapshotSource } from '../snapshot/source.ts';
+import type { StoreState } from '../state/state.ts';
+import type { Identity } from '../storage/data-dir.ts';
+import type { RouteHistory } from './route-history.ts';
+import { inSlices } from '../../base/slices.ts';
 
 /** The longest wait for a change, whatever the caller's deadline. The call then fails with an indefinite TIMEOUT. */
 const WAIT_MAX_MS = 30_000;

@@ -1,12 +1,12 @@
-import type { Clock } from '../../base/clock.js';
-import { invalid, optional, SeqError, show } from '../../base/errors.js';
-import { activeAllocsOf } from '../../model/active.js';
-import { highestOf } from '../../model/ceilings.js';
-import { sectionCountOf } from '../../model/geometry.js';
-import { parseAllocId, toSectionId } from '../../model/ids.js';
-import { DEFAULT_KEY_SLOT_COUNT, drawKeySlots, KEY_BUMP_MAX, servedKeySlotsOf } from '../../model/keys.js';
-import { checkElection, checkLeaseTerms } from '../../model/lease.js';
-import { checkWriteTimeout, grantMsOf } from '../../model/stable.js';
+import type { Clock } from '../../base/clock.ts';
+import { invalid, optional, SeqError, show } from '../../base/errors.ts';
+import { activeAllocsOf } from '../../model/active.ts';
+import { highestOf } from '../../model/ceilings.ts';
+import { sectionCountOf } from '../../model/geometry.ts';
+import { parseAllocId, toSectionId } from '../../model/ids.ts';
+import { DEFAULT_KEY_SLOT_COUNT, drawKeySlots, KEY_BUMP_MAX, servedKeySlotsOf } from '../../model/keys.ts';
+import { checkElection, checkLeaseTerms } from '../../model/lease.ts';
+import { checkWriteTimeout, grantMsOf } from '../../model/stable.ts';
 import {
   leaseTermsToWire,
   numberFromWire,
@@ -15,21 +15,21 @@ import {
   setMapFromWire,
   setMapToWire,
   versionToWire,
-} from '../../rpc/codec/model.js';
-import type { AuditRecord } from '../../rpc/gen/seqsvr/v1/log.js';
-import * as wire from '../../rpc/gen/seqsvr/v1/placement.js';
-import type { Handlers, Service } from '../../rpc/server/service.js';
-import type { LeaseAuthority, PlacementPort, PlannedMove } from '../arbiter-port.js';
-import type { StoreNode } from '../node.js';
-import { mayHaveLostEntries } from '../snapshot/restart-state.js';
-import type { AuditInfo, Command } from '../state/command.js';
-import { SPANS_MAX } from '../state/imports.js';
-import { refusalError, type ApplyResult } from '../state/result.js';
-import { refuseKeySlots } from '../state/state-machine.js';
-import type { Cluster, Section } from '../state/state.js';
-import { expiredCountOf, ownedCounts } from './admin-service.js';
-import { changesOf, type RouteHistory, stepsOf } from './route-history.js';
-import { keepsTogether } from './store-service.js';
+} from '../../rpc/codec/model.ts';
+import type { AuditRecord } from '../../rpc/gen/seqsvr/v1/log.ts';
+import * as wire from '../../rpc/gen/seqsvr/v1/placement.ts';
+import type { Handlers, Service } from '../../rpc/server/service.ts';
+import type { LeaseAuthority, PlacementPort, PlannedMove } from '../arbiter-port.ts';
+import type { StoreNode } from '../node.ts';
+import { mayHaveLostEntries } from '../snapshot/restart-state.ts';
+import type { AuditInfo, Command } from '../state/command.ts';
+import { SPANS_MAX } from '../state/imports.ts';
+import { refusalError, type ApplyResult } from '../state/result.ts';
+import { refuseKeySlots } from '../state/state-machine.ts';
+import type { Cluster, Section } from '../state/state.ts';
+import { expiredCountOf, ownedCounts } from './admin-service.ts';
+import { changesOf, type RouteHistory, stepsOf } from './route-history.ts';
+import { keepsTogether } from './store-service.ts';
 
 const HISTORY_DEFAULT = 50;
 const HISTORY_MAX = 500;

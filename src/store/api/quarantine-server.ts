@@ -1,20 +1,20 @@
-import type { Clock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
+import type { Clock } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
 import {
   AdminServiceService,
   type GetStatusRequest,
   type GetStatusResponse,
   type RejoinRequest,
   type RejoinResponse,
-} from '../../rpc/gen/seqsvr/v1/admin.js';
-import { RouteServiceService } from '../../rpc/gen/seqsvr/v1/seq.js';
-import { StoreServiceService } from '../../rpc/gen/seqsvr/v1/store.js';
-import { GrpcHealth } from '../../rpc/server/health.js';
-import { type RpcServer, type ServerStats, sumServerStats } from '../../rpc/server/server.js';
-import { Handlers, type Service } from '../../rpc/server/service.js';
-import { grpcTransport, type Transport } from '../../rpc/transport.js';
-import type { Identity } from '../storage/data-dir.js';
-import { type Build, requireCluster } from './admin-service.js';
+} from '../../rpc/gen/seqsvr/v1/admin.ts';
+import { RouteServiceService } from '../../rpc/gen/seqsvr/v1/seq.ts';
+import { StoreServiceService } from '../../rpc/gen/seqsvr/v1/store.ts';
+import { GrpcHealth } from '../../rpc/server/health.ts';
+import { type RpcServer, type ServerStats, sumServerStats } from '../../rpc/server/server.ts';
+import { Handlers, type Service } from '../../rpc/server/service.ts';
+import { grpcTransport, type Transport } from '../../rpc/transport.ts';
+import type { Identity } from '../storage/data-dir.ts';
+import { type Build, requireCluster } from './admin-service.ts';
 
 export interface QuarantineServerOptions {
   readonly name: string;

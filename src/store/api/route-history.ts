@@ -1,17 +1,17 @@
-import { invalid, SeqError } from '../../base/errors.js';
-import type { AllocId, Epoch, SectionId } from '../../model/ids.js';
-import { forEachChange } from '../../model/routing-delta.js';
-import { type RoutingTable, unownedCountOf } from '../../model/routing.js';
-import { isNewer, isSame, showVersion, type Version } from '../../model/version.js';
-import { appendRange } from '../../model/window.js';
-import { versionFromWire, versionToWire } from '../../rpc/codec/model.js';
-import type { Version as WireVersion } from '../../rpc/gen/seqsvr/v1/common.js';
+import { invalid, SeqError } from '../../base/errors.ts';
+import type { AllocId, Epoch, SectionId } from '../../model/ids.ts';
+import { forEachChange } from '../../model/routing-delta.ts';
+import { type RoutingTable, unownedCountOf } from '../../model/routing.ts';
+import { isNewer, isSame, showVersion, type Version } from '../../model/version.ts';
+import { appendRange } from '../../model/window.ts';
+import { versionFromWire, versionToWire } from '../../rpc/codec/model.ts';
+import type { Version as WireVersion } from '../../rpc/gen/seqsvr/v1/common.ts';
 import type {
   DiffRoutesRequest,
   RouteChange as RouteChangeInPlacement,
   RouteStep as WireStep,
-} from '../../rpc/gen/seqsvr/v1/placement.js';
-import type { StoreState } from '../state/state.js';
+} from '../../rpc/gen/seqsvr/v1/placement.ts';
+import type { StoreState } from '../state/state.ts';
 
 /** A range's change of owner. `from` or `to` is `undefined` if the range was or became unassigned. */
 export interface RouteChange {

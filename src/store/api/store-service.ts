@@ -1,16 +1,16 @@
-import { unreachable } from '../../base/assert.js';
-import type { Clock } from '../../base/clock.js';
-import { optional, SeqError } from '../../base/errors.js';
-import { wantsOneActive } from '../../model/active.js';
-import { splitAddress } from '../../model/address.js';
-import { OLDEST_LEVEL, tooOldError } from '../../model/cluster-level.js';
-import { isSameCluster } from '../../model/identity.js';
-import { type Incarnation, parseName, toSectionId } from '../../model/ids.js';
-import { NO_CLUSTER } from '../../model/no-cluster.js';
-import { PROBED_MAX, type ProbeReport } from '../../model/probes.js';
-import { TableHistory } from '../../model/routing-delta.js';
-import { isNewer } from '../../model/version.js';
-import type { WindowRange } from '../../model/window.js';
+import { unreachable } from '../../base/assert.ts';
+import type { Clock } from '../../base/clock.ts';
+import { optional, SeqError } from '../../base/errors.ts';
+import { wantsOneActive } from '../../model/active.ts';
+import { splitAddress } from '../../model/address.ts';
+import { OLDEST_LEVEL, tooOldError } from '../../model/cluster-level.ts';
+import { isSameCluster } from '../../model/identity.ts';
+import { type Incarnation, parseName, toSectionId } from '../../model/ids.ts';
+import { NO_CLUSTER } from '../../model/no-cluster.ts';
+import { PROBED_MAX, type ProbeReport } from '../../model/probes.ts';
+import { TableHistory } from '../../model/routing-delta.ts';
+import { isNewer } from '../../model/version.ts';
+import type { WindowRange } from '../../model/window.ts';
 import {
   callerFromWire,
   callerVersionFromWire,
@@ -25,8 +25,8 @@ import {
   setMapToWire,
   tableToWire,
   windowToWire,
-} from '../../rpc/codec/model.js';
-import { type GetRouteRequest, type GetRouteResponse, RouteServiceService } from '../../rpc/gen/seqsvr/v1/seq.js';
+} from '../../rpc/codec/model.ts';
+import { type GetRouteRequest, type GetRouteResponse, RouteServiceService } from '../../rpc/gen/seqsvr/v1/seq.ts';
 import {
   type Assignment,
   type ConfirmRequest,
@@ -53,27 +53,27 @@ import {
   type WatchResponse,
   type WindowPage,
   type WindowQuery,
-} from '../../rpc/gen/seqsvr/v1/store.js';
-import { misdirected } from '../../rpc/misdirected.js';
+} from '../../rpc/gen/seqsvr/v1/store.ts';
+import { misdirected } from '../../rpc/misdirected.ts';
 import {
   LOADS_MAX,
   RAISES_PER_REQUEST_MAX,
   RELEASES_PER_REQUEST_MAX,
   SECTIONS_PER_WINDOW_BLOCK,
-} from '../../rpc/limits.js';
-import { probeAlloc } from '../../rpc/client/alloc-probe.js';
-import type { Handlers, Service } from '../../rpc/server/service.js';
-import { errorToDetail } from '../../rpc/status.js';
-import { grpcTransport, type Transport } from '../../rpc/transport.js';
-import type { LeaseAuthority } from '../arbiter-port.js';
-import type { RenewalLoad } from '../client/types.js';
-import type { StoreNode } from '../node.js';
-import { raiseFromWire } from '../state/command-codec.js';
-import type { Caller } from '../state/command.js';
-import { refusalError, refuse, refuseSuperseded } from '../state/result.js';
-import type { RaiseOutcome, ApplyResult } from '../state/state-machine.js';
-import type { Cluster, StoreState } from '../state/state.js';
-import type { TableWatchers } from './watchers.js';
+} from '../../rpc/limits.ts';
+import { probeAlloc } from '../../rpc/client/alloc-probe.ts';
+import type { Handlers, Service } from '../../rpc/server/service.ts';
+import { errorToDetail } from '../../rpc/status.ts';
+import { grpcTransport, type Transport } from '../../rpc/transport.ts';
+import type { LeaseAuthority } from '../arbiter-port.ts';
+import type { RenewalLoad } from '../client/types.ts';
+import type { StoreNode } from '../node.ts';
+import { raiseFromWire } from '../state/command-codec.ts';
+import type { Caller } from '../state/command.ts';
+import { refusalError, refuse, refuseSuperseded } from '../state/result.ts';
+import type { RaiseOutcome, ApplyResult } from '../state/state-machine.ts';
+import type { Cluster, StoreState } from '../state/state.ts';
+import type { TableWatchers } from './watchers.ts';
 
 /** The retry hint before the cluster is bootstrapped, about one election. */
 const STARTING_RETRY_AFTER_MS = 200;

@@ -1,8 +1,8 @@
-import { SeqError } from '../../base/errors.js';
-import { isNewer, type Version } from '../../model/version.js';
-import { versionToWire } from '../../rpc/codec/model.js';
-import type { Assignment, WatchResponse, WindowQuery } from '../../rpc/gen/seqsvr/v1/store.js';
-import type { Caller } from '../state/command.js';
+import { SeqError } from '../../base/errors.ts';
+import { isNewer, type Version } from '../../model/version.ts';
+import { versionToWire } from '../../rpc/codec/model.ts';
+import type { Assignment, WatchResponse, WindowQuery } from '../../rpc/gen/seqsvr/v1/store.ts';
+import type { Caller } from '../state/command.ts';
 
 /** Maximum AllocSvrs that one leader pushes routing tables to. */
 const WATCHERS_MAX = 10_000;

@@ -1,14 +1,14 @@
-import type { Clock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import { NEWEST_LEVEL } from '../../model/cluster-level.js';
-import { parseAllocId } from '../../model/ids.js';
-import { totalSectionCountOf } from '../../model/keys.js';
-import { isNewer, isSame, type Version } from '../../model/version.js';
-import type { WindowRange } from '../../model/window.js';
-import { versionFromWire, versionToWire } from '../../rpc/codec/model.js';
-import type * as wire from '../../rpc/gen/seqsvr/v1/store.js';
-import { SECTIONS_PER_WINDOW_BLOCK } from '../../rpc/limits.js';
-import { type Assignment, assignmentFromWire } from './types.js';
+import type { Clock } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import { NEWEST_LEVEL } from '../../model/cluster-level.ts';
+import { parseAllocId } from '../../model/ids.ts';
+import { totalSectionCountOf } from '../../model/keys.ts';
+import { isNewer, isSame, type Version } from '../../model/version.ts';
+import type { WindowRange } from '../../model/window.ts';
+import { versionFromWire, versionToWire } from '../../rpc/codec/model.ts';
+import type * as wire from '../../rpc/gen/seqsvr/v1/store.ts';
+import { SECTIONS_PER_WINDOW_BLOCK } from '../../rpc/limits.ts';
+import { type Assignment, assignmentFromWire } from './types.ts';
 
 /** Each pass reads only what changed during the previous one, so a few passes reach one that no change interrupts. */
 const PASSES_MAX = 16;

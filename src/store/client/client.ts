@@ -1,29 +1,29 @@
-import { assert } from '../../base/assert.js';
-import type { Clock } from '../../base/clock.js';
-import { optional, SeqError } from '../../base/errors.js';
-import type { Random } from '../../base/random.js';
-import type { UnderWay } from '../../base/under-way.js';
-import { isDialable, splitAddress } from '../../model/address.js';
-import { NEWEST_LEVEL } from '../../model/cluster-level.js';
-import type { Founding } from '../../model/identity.js';
-import type { ProbeReport } from '../../model/probes.js';
-import type { RoutingTable } from '../../model/routing.js';
-import type { Version } from '../../model/version.js';
-import { ChannelPool } from '../../rpc/client/channel-pool.js';
-import type { Channel } from '../../rpc/client/channel.js';
-import { leaseTermsFromWire, tableFromWire, versionToWire } from '../../rpc/codec/model.js';
-import { RouteServiceService } from '../../rpc/gen/seqsvr/v1/seq.js';
+import { assert } from '../../base/assert.ts';
+import type { Clock } from '../../base/clock.ts';
+import { optional, SeqError } from '../../base/errors.ts';
+import type { Random } from '../../base/random.ts';
+import type { UnderWay } from '../../base/under-way.ts';
+import { isDialable, splitAddress } from '../../model/address.ts';
+import { NEWEST_LEVEL } from '../../model/cluster-level.ts';
+import type { Founding } from '../../model/identity.ts';
+import type { ProbeReport } from '../../model/probes.ts';
+import type { RoutingTable } from '../../model/routing.ts';
+import type { Version } from '../../model/version.ts';
+import { ChannelPool } from '../../rpc/client/channel-pool.ts';
+import type { Channel } from '../../rpc/client/channel.ts';
+import { leaseTermsFromWire, tableFromWire, versionToWire } from '../../rpc/codec/model.ts';
+import { RouteServiceService } from '../../rpc/gen/seqsvr/v1/seq.ts';
 import {
   type Assignment as WireAssignment,
   type RegisterResponse,
   StoreServiceService,
   type WatchRequest,
   type WindowQuery,
-} from '../../rpc/gen/seqsvr/v1/store.js';
-import { RAISES_PER_REQUEST_MAX, RELEASES_PER_REQUEST_MAX } from '../../rpc/limits.js';
-import type { Transport } from '../../rpc/transport.js';
-import type { Caller, RaiseItem, ReleasedRange } from '../state/command.js';
-import { AssignmentCache } from './assignment-cache.js';
+} from '../../rpc/gen/seqsvr/v1/store.ts';
+import { RAISES_PER_REQUEST_MAX, RELEASES_PER_REQUEST_MAX } from '../../rpc/limits.ts';
+import type { Transport } from '../../rpc/transport.ts';
+import type { Caller, RaiseItem, ReleasedRange } from '../state/command.ts';
+import { AssignmentCache } from './assignment-cache.ts';
 import {
   CallBudget,
   callLeader,
@@ -33,7 +33,7 @@ import {
   type LeaderSearch,
   type Send,
   type StoreCall,
-} from './retry.js';
+} from './retry.ts';
 import {
   type Assignment,
   type Draining,
@@ -47,9 +47,9 @@ import {
   releasesToWire,
   type Renewal,
   type RenewalLoad,
-} from './types.js';
+} from './types.ts';
 
-export type { StoreCall } from './retry.js';
+export type { StoreCall } from './retry.ts';
 export type {
   Assignment,
   Draining,
@@ -59,8 +59,8 @@ export type {
   ReleaseOutcome,
   Renewal,
   RenewalLoad,
-} from './types.js';
-export type { Caller, RaiseItem, ReleasedRange as ReleasedRun } from '../state/command.js';
+} from './types.ts';
+export type { Caller, RaiseItem, ReleasedRange as ReleasedRun } from '../state/command.ts';
 
 /** Limits what a dead or paused store costs one attempt, because grpc-js has no connect timeout. */
 const ATTEMPT_TIMEOUT_MS = 250;

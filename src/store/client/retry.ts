@@ -1,11 +1,11 @@
-import { assert, unreachable } from '../../base/assert.js';
-import { AttemptErrors } from '../../base/attempt-errors.js';
-import { type Clock, sleep } from '../../base/clock.js';
-import { optional, SeqError } from '../../base/errors.js';
-import { GrowingTimeout } from '../../base/growing-timeout.js';
-import { backoffMs, type Random } from '../../base/random.js';
-import { isDialable } from '../../model/address.js';
-import type { ChannelCallOptions, Channel } from '../../rpc/client/channel.js';
+import { assert, unreachable } from '../../base/assert.ts';
+import { AttemptErrors } from '../../base/attempt-errors.ts';
+import { type Clock, sleep } from '../../base/clock.ts';
+import { optional, SeqError } from '../../base/errors.ts';
+import { GrowingTimeout } from '../../base/growing-timeout.ts';
+import { backoffMs, type Random } from '../../base/random.ts';
+import { isDialable } from '../../model/address.ts';
+import type { ChannelCallOptions, Channel } from '../../rpc/client/channel.ts';
 
 const BACKOFF_BASE_MS = 50;
 const BACKOFF_MAX_MS = 500;

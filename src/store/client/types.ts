@@ -1,12 +1,12 @@
-import { SeqError } from '../../base/errors.js';
-import { OLDEST_LEVEL } from '../../model/cluster-level.js';
-import type { Geometry } from '../../model/geometry.js';
-import type { Epoch, SectionId, Seq } from '../../model/ids.js';
-import type { LeaseTerms } from '../../model/lease.js';
-import type { RenewalOrders } from '../../model/probes.js';
-import type { RoutingTable } from '../../model/routing.js';
-import { NO_SETS, type SetMap } from '../../model/sets.js';
-import type { IncomingRange, WindowRange } from '../../model/window.js';
+import { SeqError } from '../../base/errors.ts';
+import { OLDEST_LEVEL } from '../../model/cluster-level.ts';
+import type { Geometry } from '../../model/geometry.ts';
+import type { Epoch, SectionId, Seq } from '../../model/ids.ts';
+import type { LeaseTerms } from '../../model/lease.ts';
+import type { RenewalOrders } from '../../model/probes.ts';
+import type { RoutingTable } from '../../model/routing.ts';
+import { NO_SETS, type SetMap } from '../../model/sets.ts';
+import type { IncomingRange, WindowRange } from '../../model/window.ts';
 import {
   ceilingsToWire,
   digestToWire,
@@ -17,10 +17,10 @@ import {
   setMapFromWire,
   tableFromWire,
   windowFromWire,
-} from '../../rpc/codec/model.js';
-import type * as wire from '../../rpc/gen/seqsvr/v1/store.js';
-import { errorFromDetail } from '../../rpc/status.js';
-import type { RaiseItem, ReleasedRange } from '../state/command.js';
+} from '../../rpc/codec/model.ts';
+import type * as wire from '../../rpc/gen/seqsvr/v1/store.ts';
+import { errorFromDetail } from '../../rpc/status.ts';
+import type { RaiseItem, ReleasedRange } from '../state/command.ts';
 
 /** The settings of the set that an AllocSvr receives when it registers. */
 export interface Registration {

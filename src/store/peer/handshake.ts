@@ -1,12 +1,12 @@
-import { SeqError } from '../../base/errors.js';
-import { isDialable } from '../../model/address.js';
-import { outdatedNodeError } from '../../model/cluster-level.js';
-import { isNewer, NO_VERSION, type Version } from '../../model/version.js';
-import type { NodeId } from '../../raft/types.js';
-import type { PeerInfo } from '../../rpc/auth/authenticator.js';
-import { type Hello, Lane, type Removed } from '../../rpc/gen/seqsvr/v1/raft.js';
-import type { RefusalReason } from '../events.js';
-import type { Identity } from '../storage/data-dir.js';
+import { SeqError } from '../../base/errors.ts';
+import { isDialable } from '../../model/address.ts';
+import { outdatedNodeError } from '../../model/cluster-level.ts';
+import { isNewer, NO_VERSION, type Version } from '../../model/version.ts';
+import type { NodeId } from '../../raft/types.ts';
+import type { PeerInfo } from '../../rpc/auth/authenticator.ts';
+import { type Hello, Lane, type Removed } from '../../rpc/gen/seqsvr/v1/raft.ts';
+import type { RefusalReason } from '../events.ts';
+import type { Identity } from '../storage/data-dir.ts';
 
 /** The newest and the oldest version of the peer protocol that this program supports. */
 const WIRE_VERSION = 2;

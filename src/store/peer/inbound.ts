@@ -1,18 +1,18 @@
-import type { Clock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import { GrowingTimeout } from '../../base/growing-timeout.js';
-import type { NodeId } from '../../raft/types.js';
-import { type PeerInfo, peerInfoOf } from '../../rpc/auth/authenticator.js';
-import { type FrameStream, peerServiceOf } from '../../rpc/codec/peer.js';
-import { asIs } from '../../rpc/codec/protobuf.js';
-import type { Hello, Removed } from '../../rpc/gen/seqsvr/v1/raft.js';
-import { type MessageWriter, serverMessages } from '../../rpc/message-stream.js';
-import type { Handlers, Service } from '../../rpc/server/service.js';
-import type { RefusalReason } from '../events.js';
-import type { Handshake } from './handshake.js';
-import type { HelloFrame, InboundMethod, MessageHandler } from './message-handler.js';
-import { HELLO_TIMEOUT } from './outbound.js';
-import type { PeerStats } from './stats.js';
+import type { Clock } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import { GrowingTimeout } from '../../base/growing-timeout.ts';
+import type { NodeId } from '../../raft/types.ts';
+import { type PeerInfo, peerInfoOf } from '../../rpc/auth/authenticator.ts';
+import { type FrameStream, peerServiceOf } from '../../rpc/codec/peer.ts';
+import { asIs } from '../../rpc/codec/protobuf.ts';
+import type { Hello, Removed } from '../../rpc/gen/seqsvr/v1/raft.ts';
+import { type MessageWriter, serverMessages } from '../../rpc/message-stream.ts';
+import type { Handlers, Service } from '../../rpc/server/service.ts';
+import type { RefusalReason } from '../events.ts';
+import type { Handshake } from './handshake.ts';
+import type { HelloFrame, InboundMethod, MessageHandler } from './message-handler.ts';
+import { HELLO_TIMEOUT } from './outbound.ts';
+import type { PeerStats } from './stats.ts';
 
 /** Maximum streams that have not sent a hello; more are rejected. All members can still reconnect at once. */
 const PENDING_STREAMS_MAX = 64;

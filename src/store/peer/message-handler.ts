@@ -1,17 +1,17 @@
-import { unreachable } from '../../base/assert.js';
-import { SeqError } from '../../base/errors.js';
-import type { Observer } from '../../base/observer.js';
-import type { Message } from '../../raft/message.js';
-import type { NodeId } from '../../raft/types.js';
-import { callerVersionFromWire, numberFromWire } from '../../rpc/codec/model.js';
+import { unreachable } from '../../base/assert.ts';
+import { SeqError } from '../../base/errors.ts';
+import type { Observer } from '../../base/observer.ts';
+import type { Message } from '../../raft/message.ts';
+import type { NodeId } from '../../raft/types.ts';
+import { callerVersionFromWire, numberFromWire } from '../../rpc/codec/model.ts';
 import {
   deliverRequest,
   deliverResponse,
   offerFromWire,
   snapshotRequest,
   snapshotResponse,
-} from '../../rpc/codec/peer.js';
-import { type FramedMessage, raftFromWire } from '../../rpc/codec/raft.js';
+} from '../../rpc/codec/peer.ts';
+import { type FramedMessage, raftFromWire } from '../../rpc/codec/raft.ts';
 import {
   type Checkpoint as WireCheckpoint,
   type DeliverRequest,
@@ -20,13 +20,13 @@ import {
   type LevelNote,
   type RaftMessages,
   type SnapshotRequest,
-} from '../../rpc/gen/seqsvr/v1/raft.js';
-import { HOLD_REASON_MAX, type LevelNotes } from '../cluster-level.js';
-import type { StoreEvent } from '../events.js';
-import type { MemberTable } from './handshake.js';
-import { FRAME_BYTES_MAX, type HandshakeReply } from './outbound.js';
-import type { ReceiveProgress, SnapshotReceiver } from './snapshot-receiver.js';
-import type { PeerStats } from './stats.js';
+} from '../../rpc/gen/seqsvr/v1/raft.ts';
+import { HOLD_REASON_MAX, type LevelNotes } from '../cluster-level.ts';
+import type { StoreEvent } from '../events.ts';
+import type { MemberTable } from './handshake.ts';
+import { FRAME_BYTES_MAX, type HandshakeReply } from './outbound.ts';
+import type { ReceiveProgress, SnapshotReceiver } from './snapshot-receiver.ts';
+import type { PeerStats } from './stats.ts';
 
 export type HelloFrame = { readonly $case: 'hello'; readonly value: Hello };
 

@@ -1,18 +1,18 @@
-import type { Clock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import { GrowingTimeout } from '../../base/growing-timeout.js';
-import type { Observer } from '../../base/observer.js';
-import { backoffMs, type Random } from '../../base/random.js';
-import { type NodeId, totalSize } from '../../raft/types.js';
-import type { Channel } from '../../rpc/client/channel.js';
-import { deliverRequest, deliverResponse, type FrameCodec, peerMethods } from '../../rpc/codec/peer.js';
-import { asIs } from '../../rpc/codec/protobuf.js';
-import { type FramedMessage, encodeDeliverFrame } from '../../rpc/codec/raft.js';
-import type { DeliverRequest, Hello, Removed } from '../../rpc/gen/seqsvr/v1/raft.js';
-import { ClientMessages } from '../../rpc/message-stream.js';
-import { grpcTransport, type Transport } from '../../rpc/transport.js';
-import type { DropReason, StoreEvent } from '../events.js';
-import type { PeerStats } from './stats.js';
+import type { Clock } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import { GrowingTimeout } from '../../base/growing-timeout.ts';
+import type { Observer } from '../../base/observer.ts';
+import { backoffMs, type Random } from '../../base/random.ts';
+import { type NodeId, totalSize } from '../../raft/types.ts';
+import type { Channel } from '../../rpc/client/channel.ts';
+import { deliverRequest, deliverResponse, type FrameCodec, peerMethods } from '../../rpc/codec/peer.ts';
+import { asIs } from '../../rpc/codec/protobuf.ts';
+import { type FramedMessage, encodeDeliverFrame } from '../../rpc/codec/raft.ts';
+import type { DeliverRequest, Hello, Removed } from '../../rpc/gen/seqsvr/v1/raft.ts';
+import { ClientMessages } from '../../rpc/message-stream.ts';
+import { grpcTransport, type Transport } from '../../rpc/transport.ts';
+import type { DropReason, StoreEvent } from '../events.ts';
+import type { PeerStats } from './stats.ts';
 
 export const REDIAL = { baseMs: 50, maxMs: 500 };
 /** Messages of one turn share a frame up to this size. A larger frame would delay the ones behind it. */

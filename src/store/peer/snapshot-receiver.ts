@@ -1,13 +1,13 @@
 import { createHash, type Hash } from 'node:crypto';
-import type { Clock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import type { Observer } from '../../base/observer.js';
-import type { MessageOf } from '../../raft/message.js';
-import type { NodeId } from '../../raft/types.js';
-import { numberFromWire } from '../../rpc/codec/model.js';
-import type { Offer } from '../../rpc/codec/peer.js';
-import type { SnapshotChunk } from '../../rpc/gen/seqsvr/v1/raft.js';
-import type { StoreEvent } from '../events.js';
+import type { Clock } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import type { Observer } from '../../base/observer.ts';
+import type { MessageOf } from '../../raft/message.ts';
+import type { NodeId } from '../../raft/types.ts';
+import { numberFromWire } from '../../rpc/codec/model.ts';
+import type { Offer } from '../../rpc/codec/peer.ts';
+import type { SnapshotChunk } from '../../rpc/gen/seqsvr/v1/raft.ts';
+import type { StoreEvent } from '../events.ts';
 
 /** Larger chunks are rejected. */
 export const CHUNK_BYTES_MAX = 256 * 1024;

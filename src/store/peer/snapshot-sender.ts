@@ -1,25 +1,25 @@
-import type { Clock } from '../../base/clock.js';
-import { type ErrorCode, SeqError } from '../../base/errors.js';
-import { GrowingTimeout } from '../../base/growing-timeout.js';
-import type { Observer } from '../../base/observer.js';
-import { backoffMs, type Random } from '../../base/random.js';
-import { inSlices } from '../../base/slices.js';
-import type { MessageOf } from '../../raft/message.js';
-import type { NodeId } from '../../raft/types.js';
-import { numberFromWire } from '../../rpc/codec/model.js';
-import { offerToWire, snapshotRequest, snapshotResponse } from '../../rpc/codec/peer.js';
+import type { Clock } from '../../base/clock.ts';
+import { type ErrorCode, SeqError } from '../../base/errors.ts';
+import { GrowingTimeout } from '../../base/growing-timeout.ts';
+import type { Observer } from '../../base/observer.ts';
+import { backoffMs, type Random } from '../../base/random.ts';
+import { inSlices } from '../../base/slices.ts';
+import type { MessageOf } from '../../raft/message.ts';
+import type { NodeId } from '../../raft/types.ts';
+import { numberFromWire } from '../../rpc/codec/model.ts';
+import { offerToWire, snapshotRequest, snapshotResponse } from '../../rpc/codec/peer.ts';
 import type {
   Hello,
   Removed,
   SnapshotProgress,
   SnapshotRequest,
   SnapshotResponse,
-} from '../../rpc/gen/seqsvr/v1/raft.js';
-import type { Transport } from '../../rpc/transport.js';
-import type { StoreEvent } from '../events.js';
-import { sha256Of } from '../snapshot/source.js';
-import { HELLO_TIMEOUT, PeerCall, REDIAL } from './outbound.js';
-import { CHUNK_BYTES_MAX, SNAPSHOT_BYTES_MAX } from './snapshot-receiver.js';
+} from '../../rpc/gen/seqsvr/v1/raft.ts';
+import type { Transport } from '../../rpc/transport.ts';
+import type { StoreEvent } from '../events.ts';
+import { sha256Of } from '../snapshot/source.ts';
+import { HELLO_TIMEOUT, PeerCall, REDIAL } from './outbound.ts';
+import { CHUNK_BYTES_MAX, SNAPSHOT_BYTES_MAX } from './snapshot-receiver.ts';
 
 /** Maximum unacknowledged bytes. At the limit the sender waits. */
 const WINDOW_BYTES = 16 * CHUNK_BYTES_MAX;

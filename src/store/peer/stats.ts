@@ -1,8 +1,8 @@
-import type { Clock } from '../../base/clock.js';
-import type { Observer } from '../../base/observer.js';
-import type { NodeId } from '../../raft/types.js';
-import type { Lane } from '../../rpc/gen/seqsvr/v1/raft.js';
-import type { DropReason, RefusalReason, StoreEvent } from '../events.js';
+import type { Clock } from '../../base/clock.ts';
+import type { Observer } from '../../base/observer.ts';
+import type { NodeId } from '../../raft/types.ts';
+import type { Lane } from '../../rpc/gen/seqsvr/v1/raft.ts';
+import type { DropReason, RefusalReason, StoreEvent } from '../events.ts';
 
 /** Totals since the start. */
 export interface PeerCounts {

@@ -1,23 +1,23 @@
-import type { Clock } from '../../base/clock.js';
-import type { Observer } from '../../base/observer.js';
-import type { Random } from '../../base/random.js';
-import type { UnderWay } from '../../base/under-way.js';
-import type { RaftTransport } from '../../raft/driver/ports.js';
-import type { Message } from '../../raft/message.js';
-import type { NodeId } from '../../raft/types.js';
-import { versionToWire } from '../../rpc/codec/model.js';
-import { type Hello, Lane, type Removed } from '../../rpc/gen/seqsvr/v1/raft.js';
-import type { Handlers, Service } from '../../rpc/server/service.js';
-import type { Transport } from '../../rpc/transport.js';
-import type { LevelNotes } from '../cluster-level.js';
-import type { StoreEvent } from '../events.js';
-import { Handshake, type HandshakeOptions, type MemberTable, type PeerIdentity, type PeerMember } from './handshake.js';
-import { InboundStreams } from './inbound.js';
-import { type PeerCheckpoint, levelNotesToWire, MessageHandler } from './message-handler.js';
-import { OutboundStream } from './outbound.js';
-import { SnapshotReceiver } from './snapshot-receiver.js';
-import { SnapshotSender } from './snapshot-sender.js';
-import { type PeerCounts, PeerStats } from './stats.js';
+import type { Clock } from '../../base/clock.ts';
+import type { Observer } from '../../base/observer.ts';
+import type { Random } from '../../base/random.ts';
+import type { UnderWay } from '../../base/under-way.ts';
+import type { RaftTransport } from '../../raft/driver/ports.ts';
+import type { Message } from '../../raft/message.ts';
+import type { NodeId } from '../../raft/types.ts';
+import { versionToWire } from '../../rpc/codec/model.ts';
+import { type Hello, Lane, type Removed } from '../../rpc/gen/seqsvr/v1/raft.ts';
+import type { Handlers, Service } from '../../rpc/server/service.ts';
+import type { Transport } from '../../rpc/transport.ts';
+import type { LevelNotes } from '../cluster-level.ts';
+import type { StoreEvent } from '../events.ts';
+import { Handshake, type HandshakeOptions, type MemberTable, type PeerIdentity, type PeerMember } from './handshake.ts';
+import { InboundStreams } from './inbound.ts';
+import { type PeerCheckpoint, levelNotesToWire, MessageHandler } from './message-handler.ts';
+import { OutboundStream } from './outbound.ts';
+import { SnapshotReceiver } from './snapshot-receiver.ts';
+import { SnapshotSender } from './snapshot-sender.ts';
+import { type PeerCounts, PeerStats } from './stats.ts';
 
 export interface PeerTransportOptions extends HandshakeOptions {
   /** Receives each valid message from an accepted peer. Snapshots arrive complete and verified. */

@@ -1,8 +1,8 @@
-import type { Clock } from '../../base/clock.js';
-import type { Steps } from '../../base/slices.js';
-import { ceilingOf, type Ceilings, slotsOf } from '../../model/ceilings.js';
-import { toSeq } from '../../model/ids.js';
-import { RAISE_AHEAD_MAX } from '../../model/window.js';
+import type { Clock } from '../../base/clock.ts';
+import type { Steps } from '../../base/slices.ts';
+import { ceilingOf, type Ceilings, slotsOf } from '../../model/ceilings.ts';
+import { toSeq } from '../../model/ids.ts';
+import { RAISE_AHEAD_MAX } from '../../model/window.ts';
 
 /** How often a schedule asks the leader whether a backup is due. */
 export const CHECK_EVERY_MS = 10_000;

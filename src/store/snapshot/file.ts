@@ -1,19 +1,19 @@
 import { createHash } from 'node:crypto';
 import { type FileHandle, open, rm } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
-import { renameDurably, syncFile } from '../../base/durable-file.js';
-import { hasCode, SeqError } from '../../base/errors.js';
-import type { Random } from '../../base/random.js';
-import { requireKnownLevel } from '../../model/cluster-level.js';
-import { highestOf } from '../../model/ceilings.js';
-import { NO_SEQ } from '../../model/ids.js';
-import { totalSectionCountOf } from '../../model/keys.js';
-import { SNAPSHOT_BYTES_MAX } from '../peer/snapshot-receiver.js';
-import { Replica } from '../state/replica.js';
-import type { StoreState } from '../state/state.js';
-import { SnapshotCorruptionError } from '../storage/errors.js';
-import { decodeHeader, encodeHeader, SHA256_BYTES, type SnapshotHeader, type SnapshotMetadata } from './metadata.js';
-import { OWNER_ONLY } from '../../base/private-files.js';
+import { renameDurably, syncFile } from '../../base/durable-file.ts';
+import { hasCode, SeqError } from '../../base/errors.ts';
+import type { Random } from '../../base/random.ts';
+import { requireKnownLevel } from '../../model/cluster-level.ts';
+import { highestOf } from '../../model/ceilings.ts';
+import { NO_SEQ } from '../../model/ids.ts';
+import { totalSectionCountOf } from '../../model/keys.ts';
+import { SNAPSHOT_BYTES_MAX } from '../peer/snapshot-receiver.ts';
+import { Replica } from '../state/replica.ts';
+import type { StoreState } from '../state/state.ts';
+import { SnapshotCorruptionError } from '../storage/errors.ts';
+import { decodeHeader, encodeHeader, SHA256_BYTES, type SnapshotHeader, type SnapshotMetadata } from './metadata.ts';
+import { OWNER_ONLY } from '../../base/private-files.ts';
 
 /**
  * A backup of a cluster in one file:

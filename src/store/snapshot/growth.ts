@@ -1,7 +1,7 @@
-import type { Steps } from '../../base/slices.js';
-import { ceilingOf, type Ceilings, slotsOf } from '../../model/ceilings.js';
-import { SECTIONS_PER_BLOCK } from '../state/frozen-block.js';
-import { ceilingIdOf, type Imports, NO_IMPORTS, spansOf } from '../state/imports.js';
+import type { Steps } from '../../base/slices.ts';
+import { ceilingOf, type Ceilings, slotsOf } from '../../model/ceilings.ts';
+import { SECTIONS_PER_BLOCK } from '../state/frozen-block.ts';
+import { ceilingIdOf, type Imports, NO_IMPORTS, spansOf } from '../state/imports.ts';
 
 /** One raise covers about a minute of a section's traffic, so a shorter interval would measure only spikes. */
 export const SAMPLE_EVERY_MS = 60_000;

@@ -1,9 +1,9 @@
-import { SeqError } from '../../base/errors.js';
-import type { Version } from '../../model/version.js';
-import { numberFromWire, logPositionFromWire, versionFromWire, versionToWire } from '../../rpc/codec/model.js';
-import type * as wire from '../../rpc/gen/seqsvr/v1/admin.js';
-import { SNAPSHOT_BYTES_MAX } from '../peer/snapshot-receiver.js';
-import type { Growth } from './growth.js';
+import { SeqError } from '../../base/errors.ts';
+import type { Version } from '../../model/version.ts';
+import { numberFromWire, logPositionFromWire, versionFromWire, versionToWire } from '../../rpc/codec/model.ts';
+import type * as wire from '../../rpc/gen/seqsvr/v1/admin.ts';
+import { SNAPSHOT_BYTES_MAX } from '../peer/snapshot-receiver.ts';
+import type { Growth } from './growth.ts';
 
 export const SHA256_BYTES = 32;
 

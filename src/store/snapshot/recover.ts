@@ -1,11 +1,11 @@
-import { assert } from '../../base/assert.js';
-import { SeqError } from '../../base/errors.js';
-import type { Random } from '../../base/random.js';
-import { decodeConfChange } from '../../raft/conf-change.js';
-import { EMPTY_CONF_STATE, type Index } from '../../raft/types.js';
-import { generationAfter } from '../state/lift.js';
-import { Replica } from '../state/replica.js';
-import { recordAudit } from '../state/result.js';
+import { assert } from '../../base/assert.ts';
+import { SeqError } from '../../base/errors.ts';
+import type { Random } from '../../base/random.ts';
+import { decodeConfChange } from '../../raft/conf-change.ts';
+import { EMPTY_CONF_STATE, type Index } from '../../raft/types.ts';
+import { generationAfter } from '../state/lift.ts';
+import { Replica } from '../state/replica.ts';
+import { recordAudit } from '../state/result.ts';
 import {
   dataDirOf,
   drawJoiningId,
@@ -13,10 +13,10 @@ import {
   readIdentityFile,
   readQuarantine,
   replaceIdentityFile,
-} from '../storage/data-dir.js';
-import { CorruptionError } from '../storage/errors.js';
-import { DiskStorage, type OpenedStorage } from '../storage/raft-storage.js';
-import { recoverState, recoveryBump } from './restart-state.js';
+} from '../storage/data-dir.ts';
+import { CorruptionError } from '../storage/errors.ts';
+import { DiskStorage, type OpenedStorage } from '../storage/raft-storage.ts';
+import { recoverState, recoveryBump } from './restart-state.ts';
 
 export interface RecoverOptions {
   readonly dataDir: string;

@@ -1,17 +1,17 @@
-import { optional, SeqError } from '../../base/errors.js';
-import { ceilingOf, slotsOf } from '../../model/ceilings.js';
-import { NEWEST_LEVEL } from '../../model/cluster-level.js';
-import type { AllocId } from '../../model/ids.js';
-import { DEFAULT_JUMP_RATE } from '../../model/jump.js';
-import { LINEAGE_MAX, NO_SETS, SEEDS_MAX, type SetMap } from '../../model/sets.js';
-import { RAISE_AHEAD_MAX } from '../../model/window.js';
-import type { Member } from '../state/command.js';
-import { type AgeOrigin, firstAge, jumpRateOf, SAFETY_FACTOR } from '../state/data-age.js';
-import { importedInto } from '../state/imports.js';
-import { type Lift, liftAll } from '../state/lift.js';
-import { AUDIT_MAX, type Cluster, type StoreState } from '../state/state.js';
-import { isJoiningMember } from '../storage/data-dir.js';
-import type { Growth } from './growth.js';
+import { optional, SeqError } from '../../base/errors.ts';
+import { ceilingOf, slotsOf } from '../../model/ceilings.ts';
+import { NEWEST_LEVEL } from '../../model/cluster-level.ts';
+import type { AllocId } from '../../model/ids.ts';
+import { DEFAULT_JUMP_RATE } from '../../model/jump.ts';
+import { LINEAGE_MAX, NO_SETS, SEEDS_MAX, type SetMap } from '../../model/sets.ts';
+import { RAISE_AHEAD_MAX } from '../../model/window.ts';
+import type { Member } from '../state/command.ts';
+import { type AgeOrigin, firstAge, jumpRateOf, SAFETY_FACTOR } from '../state/data-age.ts';
+import { importedInto } from '../state/imports.ts';
+import { type Lift, liftAll } from '../state/lift.ts';
+import { AUDIT_MAX, type Cluster, type StoreState } from '../state/state.ts';
+import { isJoiningMember } from '../storage/data-dir.ts';
+import type { Growth } from './growth.ts';
 
 /** By default, a forced recovery allows for this many lost raises of the largest size. */
 const RECOVERY_RAISES = 100n;

@@ -1,21 +1,21 @@
 import { existsSync } from 'node:fs';
 import { mkdir, readdir, rm } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
-import { assert } from '../../base/assert.js';
-import { renameDurably, syncDirectory, syncTree } from '../../base/durable-file.js';
-import { SeqError } from '../../base/errors.js';
-import { statIfExists } from '../../base/file-stats.js';
-import type { Random } from '../../base/random.js';
-import type { AllocId } from '../../model/ids.js';
-import { EMPTY_CONF_STATE } from '../../raft/types.js';
-import type { ConfiguredMember } from '../bootstrap.js';
-import { generationAfter } from '../state/lift.js';
-import type { Replica } from '../state/replica.js';
-import { recordAudit } from '../state/result.js';
-import { type DataDir, isVolumeEntry, openDataDir } from '../storage/data-dir.js';
-import type { Disk } from '../storage/database.js';
-import { DiskStorage } from '../storage/raft-storage.js';
-import { keepAllocs, restoreState } from './restart-state.js';
+import { assert } from '../../base/assert.ts';
+import { renameDurably, syncDirectory, syncTree } from '../../base/durable-file.ts';
+import { SeqError } from '../../base/errors.ts';
+import { statIfExists } from '../../base/file-stats.ts';
+import type { Random } from '../../base/random.ts';
+import type { AllocId } from '../../model/ids.ts';
+import { EMPTY_CONF_STATE } from '../../raft/types.ts';
+import type { ConfiguredMember } from '../bootstrap.ts';
+import { generationAfter } from '../state/lift.ts';
+import type { Replica } from '../state/replica.ts';
+import { recordAudit } from '../state/result.ts';
+import { type DataDir, isVolumeEntry, openDataDir } from '../storage/data-dir.ts';
+import type { Disk } from '../storage/database.ts';
+import { DiskStorage } from '../storage/raft-storage.ts';
+import { keepAllocs, restoreState } from './restart-state.ts';
 
 /** The prefix of the folder in which the data directories are built. An interrupted restore leaves it behind. */
 const PARTIAL = '.restore-';

@@ -2,14 +2,14 @@ import { createReadStream } from 'node:fs';
 import { text as readText } from 'node:stream/consumers';
 import { readdir, rm } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
-import { assert } from '../../base/assert.js';
-import { isoTime, wallMsOf } from '../../base/clock.js';
-import { messageOf, SeqError } from '../../base/errors.js';
-import { type ClusterIdentity, foundingMismatch, isSameCluster } from '../../model/identity.js';
-import type { StoreState } from '../state/state.js';
-import { SnapshotCorruptionError } from '../storage/errors.js';
-import { HEADER_BYTES_MAX, readSnapshotFile, stateOf } from './file.js';
-import type { SnapshotHeader } from './metadata.js';
+import { assert } from '../../base/assert.ts';
+import { isoTime, wallMsOf } from '../../base/clock.ts';
+import { messageOf, SeqError } from '../../base/errors.ts';
+import { type ClusterIdentity, foundingMismatch, isSameCluster } from '../../model/identity.ts';
+import type { StoreState } from '../state/state.ts';
+import { SnapshotCorruptionError } from '../storage/errors.ts';
+import { HEADER_BYTES_MAX, readSnapshotFile, stateOf } from './file.ts';
+import type { SnapshotHeader } from './metadata.ts';
 
 /** Names are timestamps, so they sort in creation order. */
 const NAME = /^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)(\d{3})Z\.snap$/;

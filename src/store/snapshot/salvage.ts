@@ -1,11 +1,11 @@
-import { assert } from '../../base/assert.js';
-import type { Ceilings } from '../../model/ceilings.js';
-import { decodeCommand } from '../state/command-codec.js';
-import { loadRecord, recordOf, stateFrom } from '../state/records.js';
-import type { StoreState } from '../state/state.js';
-import { readRepaired } from '../storage/classic-level.js';
-import { LOG, STATE } from '../storage/layout.js';
-import { decodeChunk } from '../storage/log-chunk.js';
+import { assert } from '../../base/assert.ts';
+import type { Ceilings } from '../../model/ceilings.ts';
+import { decodeCommand } from '../state/command-codec.ts';
+import { loadRecord, recordOf, stateFrom } from '../state/records.ts';
+import type { StoreState } from '../state/state.ts';
+import { readRepaired } from '../storage/classic-level.ts';
+import { LOG, STATE } from '../storage/layout.ts';
+import { decodeChunk } from '../storage/log-chunk.ts';
 
 /** What a damaged database still tells. Any part of it may be missing. */
 export interface Salvage {

@@ -1,15 +1,15 @@
 import { createHash } from 'node:crypto';
-import type { Clock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import type { Observer } from '../../base/observer.js';
-import { inSlices, type Steps } from '../../base/slices.js';
-import type { SaveSnapshotResponse } from '../../rpc/gen/seqsvr/v1/admin.js';
-import type { StoreEvent } from '../events.js';
-import { CHUNK_BYTES_MAX } from '../peer/snapshot-receiver.js';
-import type { Cluster, StoreState } from '../state/state.js';
-import { BackupWatch } from './backup-watch.js';
-import type { Growth } from './growth.js';
-import { metadataToWire } from './metadata.js';
+import type { Clock } from '../../base/clock.ts';
+import { SeqError } from '../../base/errors.ts';
+import type { Observer } from '../../base/observer.ts';
+import { inSlices, type Steps } from '../../base/slices.ts';
+import type { SaveSnapshotResponse } from '../../rpc/gen/seqsvr/v1/admin.ts';
+import type { StoreEvent } from '../events.ts';
+import { CHUNK_BYTES_MAX } from '../peer/snapshot-receiver.ts';
+import type { Cluster, StoreState } from '../state/state.ts';
+import { BackupWatch } from './backup-watch.ts';
+import type { Growth } from './growth.ts';
+import { metadataToWire } from './metadata.ts';
 
 /** A reader that accepts no data for this long is dropped, because its snapshot occupies memory. */
 export const STALL_MAX_MS = 10_000;

@@ -1,6 +1,6 @@
-import { numberFromWire } from '../../rpc/codec/model.js';
-import type { AgeRecord } from '../../rpc/gen/seqsvr/v1/log.js';
-import type { AgeOrigin, DataAge } from './data-age.js';
+import { numberFromWire } from '../../rpc/codec/model.ts';
+import type { AgeRecord } from '../../rpc/gen/seqsvr/v1/log.ts';
+import type { AgeOrigin, DataAge } from './data-age.ts';
 
 export function ageToWire(age: DataAge): AgeRecord {
   return {

@@ -1,7 +1,7 @@
-import { unreachable } from '../../base/assert.js';
-import { messageOf, optional, SeqError } from '../../base/errors.js';
-import { requireKnownLevel } from '../../model/cluster-level.js';
-import { parseAllocId, toSectionId } from '../../model/ids.js';
+import { unreachable } from '../../base/assert.ts';
+import { messageOf, optional, SeqError } from '../../base/errors.ts';
+import { requireKnownLevel } from '../../model/cluster-level.ts';
+import { parseAllocId, toSectionId } from '../../model/ids.ts';
 import {
   callerFromWire,
   ceilingsFromWire,
@@ -24,12 +24,12 @@ import {
   versionFromWire,
   versionToWire,
   writeTimeoutFromWire,
-} from '../../rpc/codec/model.js';
-import { Command as CommandMessage } from '../../rpc/gen/seqsvr/v1/log.js';
-import type { Raise as WireRaise, ReleasedRun as WireReleasedRange } from '../../rpc/gen/seqsvr/v1/store.js';
-import { ageToWire, originFromWire } from './age-codec.js';
-import { firstAge } from './data-age.js';
-import type { Command, Member, AuditInfo, RaiseItem, ReleasedRange } from './command.js';
+} from '../../rpc/codec/model.ts';
+import { Command as CommandMessage } from '../../rpc/gen/seqsvr/v1/log.ts';
+import type { Raise as WireRaise, ReleasedRun as WireReleasedRange } from '../../rpc/gen/seqsvr/v1/store.ts';
+import { ageToWire, originFromWire } from './age-codec.ts';
+import { firstAge } from './data-age.ts';
+import type { Command, Member, AuditInfo, RaiseItem, ReleasedRange } from './command.ts';
 
 export function encodeCommand(command: Command): Uint8Array {
   return CommandMessage.encode({ command: toWire(command) }).finish();

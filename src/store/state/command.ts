@@ -1,13 +1,13 @@
-import type { OwnCeiling } from '../../model/ceilings.js';
-import type { Geometry } from '../../model/geometry.js';
-import type { AllocId, Epoch, Incarnation, SectionId, Seq } from '../../model/ids.js';
-import type { KeySlots } from '../../model/keys.js';
-import type { LeaseTerms } from '../../model/lease.js';
-import type { Policy } from '../../model/policy.js';
-import type { SetMap } from '../../model/sets.js';
-import type { Version } from '../../model/version.js';
-import type { AgeOrigin } from './data-age.js';
-import type { ImportedSpan } from './imports.js';
+import type { OwnCeiling } from '../../model/ceilings.ts';
+import type { Geometry } from '../../model/geometry.ts';
+import type { AllocId, Epoch, Incarnation, SectionId, Seq } from '../../model/ids.ts';
+import type { KeySlots } from '../../model/keys.ts';
+import type { LeaseTerms } from '../../model/lease.ts';
+import type { Policy } from '../../model/policy.ts';
+import type { SetMap } from '../../model/sets.ts';
+import type { Version } from '../../model/version.ts';
+import type { AgeOrigin } from './data-age.ts';
+import type { ImportedSpan } from './imports.ts';
 
 /** One incarnation of an AllocSvr. */
 export interface Caller {

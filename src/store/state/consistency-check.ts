@@ -1,5 +1,5 @@
-import { majorityOf } from '../../raft/quorum.js';
-import type { Index, NodeId } from '../../raft/types.js';
+import { majorityOf } from '../../raft/quorum.ts';
+import type { Index, NodeId } from '../../raft/types.ts';
 
 /** The number of log entries between two checkpoints. */
 export const CHECKPOINT_EVERY = 100;

@@ -1,7 +1,7 @@
-import { ceilingOf, type Ceilings, slotsOf } from '../../model/ceilings.js';
-import { DEFAULT_JUMP_RATE } from '../../model/jump.js';
-import { RAISE_AHEAD_MAX } from '../../model/window.js';
-import { ceilingIdOf, type Imports, importedInto } from './imports.js';
+import { ceilingOf, type Ceilings, slotsOf } from '../../model/ceilings.ts';
+import { DEFAULT_JUMP_RATE } from '../../model/jump.ts';
+import { RAISE_AHEAD_MAX } from '../../model/window.ts';
+import { ceilingIdOf, type Imports, importedInto } from './imports.ts';
 
 /** Data up to this age is that of an ordinary restart: two minutes, plus the interval of the committed time. */
 export const YOUNG_MAX_MS = 150_000;

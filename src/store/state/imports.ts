@@ -1,4 +1,4 @@
-import { ceilingOf, type Ceilings } from '../../model/ceilings.js';
+import { ceilingOf, type Ceilings } from '../../model/ceilings.ts';
 
 /** The cluster level from which imports are recorded. */
 export const IMPORTS_LEVEL = 3;

@@ -1,8 +1,8 @@
-import { AGE_LEVEL } from '../../model/cluster-level.js';
-import type { Command } from './command.js';
-import { generationAfter, liftAll } from './lift.js';
-import { type ApplyResult, recordAudit, refuse } from './result.js';
-import { clusterOf, type StoreState } from './state.js';
+import { AGE_LEVEL } from '../../model/cluster-level.ts';
+import type { Command } from './command.ts';
+import { generationAfter, liftAll } from './lift.ts';
+import { type ApplyResult, recordAudit, refuse } from './result.ts';
+import { clusterOf, type StoreState } from './state.ts';
 
 const NO_AGE = refuse('INVALID_ARGUMENT', `the age of the data is recorded from cluster level ${AGE_LEVEL} on`);
 

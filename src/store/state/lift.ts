@@ -1,8 +1,8 @@
-import { optional, SeqError } from '../../base/errors.js';
-import { ceilingOf, slotsOf } from '../../model/ceilings.js';
-import { type Incarnation, type Seq, SEQ_MAX, toEpoch, toSeq } from '../../model/ids.js';
-import { type ImportedSpan, importedInto, withSpans } from './imports.js';
-import type { Alloc, Section, StoreState } from './state.js';
+import { optional, SeqError } from '../../base/errors.ts';
+import { ceilingOf, slotsOf } from '../../model/ceilings.ts';
+import { type Incarnation, type Seq, SEQ_MAX, toEpoch, toSeq } from '../../model/ids.ts';
+import { type ImportedSpan, importedInto, withSpans } from './imports.ts';
+import type { Alloc, Section, StoreState } from './state.ts';
 
 /** A placeholder for the incarnation of a retired AllocSvr. */
 export const NO_INCARNATION = '0'.repeat(32) as Incarnation;

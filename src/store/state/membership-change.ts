@@ -1,11 +1,11 @@
-import { assert, unreachable } from '../../base/assert.js';
-import { SeqError } from '../../base/errors.js';
-import type { ConfChange, ConfChangeStep } from '../../raft/conf-change.js';
-import { MembershipChange as ChangeMessage } from '../../rpc/gen/seqsvr/v1/log.js';
-import { decodedFromLog, memberFromWire } from './command-codec.js';
-import type { Member } from './command.js';
-import { bumpVersion, type Refusal, refuse, type ApplyResult } from './result.js';
-import type { MemberEntry, StoreState } from './state.js';
+import { assert, unreachable } from '../../base/assert.ts';
+import { SeqError } from '../../base/errors.ts';
+import type { ConfChange, ConfChangeStep } from '../../raft/conf-change.ts';
+import { MembershipChange as ChangeMessage } from '../../rpc/gen/seqsvr/v1/log.ts';
+import { decodedFromLog, memberFromWire } from './command-codec.ts';
+import type { Member } from './command.ts';
+import { bumpVersion, type Refusal, refuse, type ApplyResult } from './result.ts';
+import type { MemberEntry, StoreState } from './state.ts';
 
 /** The effect of a Raft membership change on the member table. */
 export type MembershipChange =

@@ -1,11 +1,11 @@
-import { assert } from '../../base/assert.js';
-import { optional } from '../../base/errors.js';
-import type { Steps } from '../../base/slices.js';
-import { requireKnownLevel, UnknownLevelError } from '../../model/cluster-level.js';
-import { parseAllocId, parseIncarnation } from '../../model/ids.js';
-import { NO_SETS } from '../../model/sets.js';
-import { collectRanges, type Handoff } from '../../model/window.js';
-import type { StateWrite } from '../../raft/driver/ports.js';
+import { assert } from '../../base/assert.ts';
+import { optional } from '../../base/errors.ts';
+import type { Steps } from '../../base/slices.ts';
+import { requireKnownLevel, UnknownLevelError } from '../../model/cluster-level.ts';
+import { parseAllocId, parseIncarnation } from '../../model/ids.ts';
+import { NO_SETS } from '../../model/sets.ts';
+import { collectRanges, type Handoff } from '../../model/window.ts';
+import type { StateWrite } from '../../raft/driver/ports.ts';
 import {
   callerFromWire,
   ceilingsFromWire,
@@ -27,8 +27,8 @@ import {
   setMapToWire,
   versionFromWire,
   versionToWire,
-} from '../../rpc/codec/model.js';
-import { nested, WireCursor } from '../../rpc/codec/protobuf.js';
+} from '../../rpc/codec/model.ts';
+import { nested, WireCursor } from '../../rpc/codec/protobuf.ts';
 import {
   AgeRecord,
   AllocRecord,
@@ -41,14 +41,14 @@ import {
   RemovedRecord,
   SectionBlock,
   SectionRecord,
-} from '../../rpc/gen/seqsvr/v1/log.js';
-import { CorruptionError } from '../storage/errors.js';
-import { ageFromWire, ageToWire } from './age-codec.js';
-import type { Caller } from './command.js';
-import { SECTIONS_PER_BLOCK } from './frozen-block.js';
-import { ceilingIdOf, type Imported, type ImportedSpan, type Imports, spansOf } from './imports.js';
-import { isSameSection, type Section, UNTOUCHED } from './section-table.js';
-import { type Alloc, type AuditEntry, BLOCK_PREFIX, blockKey, LEVEL_KEY, StoreState } from './state.js';
+} from '../../rpc/gen/seqsvr/v1/log.ts';
+import { CorruptionError } from '../storage/errors.ts';
+import { ageFromWire, ageToWire } from './age-codec.ts';
+import type { Caller } from './command.ts';
+import { SECTIONS_PER_BLOCK } from './frozen-block.ts';
+import { ceilingIdOf, type Imported, type ImportedSpan, type Imports, spansOf } from './imports.ts';
+import { isSameSection, type Section, UNTOUCHED } from './section-table.ts';
+import { type Alloc, type AuditEntry, BLOCK_PREFIX, blockKey, LEVEL_KEY, StoreState } from './state.ts';
 
 /** The protobuf tag of field 1 of SectionBlock, which is a message. */
 const RANGE_TAG = nested(1);

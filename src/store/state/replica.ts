@@ -1,18 +1,18 @@
 import { createHash } from 'node:crypto';
-import { atOnce, type Steps } from '../../base/slices.js';
-import { UnknownLevelError } from '../../model/cluster-level.js';
-import type { ConfChange } from '../../raft/conf-change.js';
-import type { StateMachine, StateWrite } from '../../raft/driver/ports.js';
-import type { Entry, EntryId } from '../../raft/types.js';
-import { StateSnapshot } from '../../rpc/gen/seqsvr/v1/log.js';
-import { CorruptionError } from '../storage/errors.js';
-import { decodeCommand } from './command-codec.js';
-import type { Command } from './command.js';
-import { Checkpoints } from './consistency-check.js';
-import { applyMembershipChange, type MembershipChange, membershipChangeFrom } from './membership-change.js';
-import { allRecordsOf, recordOf, stateFrom } from './records.js';
-import { apply, type ApplyResult } from './state-machine.js';
-import type { StoreState } from './state.js';
+import { atOnce, type Steps } from '../../base/slices.ts';
+import { UnknownLevelError } from '../../model/cluster-level.ts';
+import type { ConfChange } from '../../raft/conf-change.ts';
+import type { StateMachine, StateWrite } from '../../raft/driver/ports.ts';
+import type { Entry, EntryId } from '../../raft/types.ts';
+import { StateSnapshot } from '../../rpc/gen/seqsvr/v1/log.ts';
+import { CorruptionError } from '../storage/errors.ts';
+import { decodeCommand } from './command-codec.ts';
+import type { Command } from './command.ts';
+import { Checkpoints } from './consistency-check.ts';
+import { applyMembershipChange, type MembershipChange, membershipChangeFrom } from './membership-change.ts';
+import { allRecordsOf, recordOf, stateFrom } from './records.ts';
+import { apply, type ApplyResult } from './state-machine.ts';
+import type { StoreState } from './state.ts';
 
 /** The key of the running hash, which is stored with the state's records. */
 const HASH_KEY = 'hash';

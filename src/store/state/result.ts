@@ -1,9 +1,9 @@
-import { assert } from '../../base/assert.js';
-import { type ErrorCode, SeqError } from '../../base/errors.js';
-import type { Seq } from '../../model/ids.js';
-import type { Version } from '../../model/version.js';
-import type { AuditInfo } from './command.js';
-import { AUDIT_MAX, type StoreState } from './state.js';
+import { assert } from '../../base/assert.ts';
+import { type ErrorCode, SeqError } from '../../base/errors.ts';
+import type { Seq } from '../../model/ids.ts';
+import type { Version } from '../../model/version.ts';
+import type { AuditInfo } from './command.ts';
+import { AUDIT_MAX, type StoreState } from './state.ts';
 
 /** The outcome of one section's raise. */
 export type RaiseOutcome = { readonly type: 'raised'; readonly maxSeq: Seq } | Refusal;

@@ -1,10 +1,10 @@
-import { assert } from '../../base/assert.js';
-import type { OwnCeiling } from '../../model/ceilings.js';
-import { type AllocId, type Epoch, NO_SEQ, type Seq, toEpoch } from '../../model/ids.js';
-import { type Handoff, isSameHandoff } from '../../model/window.js';
-import { SECTIONS_PER_WINDOW_BLOCK } from '../../rpc/limits.js';
-import type { Caller } from './command.js';
-import { FrozenBlock, SECTIONS_PER_BLOCK } from './frozen-block.js';
+import { assert } from '../../base/assert.ts';
+import type { OwnCeiling } from '../../model/ceilings.ts';
+import { type AllocId, type Epoch, NO_SEQ, type Seq, toEpoch } from '../../model/ids.ts';
+import { type Handoff, isSameHandoff } from '../../model/window.ts';
+import { SECTIONS_PER_WINDOW_BLOCK } from '../../rpc/limits.ts';
+import type { Caller } from './command.ts';
+import { FrozenBlock, SECTIONS_PER_BLOCK } from './frozen-block.ts';
 
 /** An immutable value, shared by neighbouring sections with the same history. Invariant: base <= maxSeq. */
 export interface Section {

@@ -1,11 +1,11 @@
-import { assert, unreachable } from '../../base/assert.js';
-import { optional, SeqError } from '../../base/errors.js';
-import { ceilingCountMaxOf, ceilingOf, CEILINGS_LEVEL, maxSeqAfterRelease, withRaise } from '../../model/ceilings.js';
-import { AGE_LEVEL, FOUNDING_LEVEL, KEYS_LEVEL } from '../../model/cluster-level.js';
-import { type Seq, SEQ_MAX, toEpoch, toSectionId, toSeq } from '../../model/ids.js';
-import { keySectionCountOf, keySlotCountOf, servedKeySlotsOf, showKeySlots } from '../../model/keys.js';
-import { waitMsOf } from '../../model/lease.js';
-import { DEFAULT_POLICY } from '../../model/policy.js';
+import { assert, unreachable } from '../../base/assert.ts';
+import { optional, SeqError } from '../../base/errors.ts';
+import { ceilingCountMaxOf, ceilingOf, CEILINGS_LEVEL, maxSeqAfterRelease, withRaise } from '../../model/ceilings.ts';
+import { AGE_LEVEL, FOUNDING_LEVEL, KEYS_LEVEL } from '../../model/cluster-level.ts';
+import { type Seq, SEQ_MAX, toEpoch, toSectionId, toSeq } from '../../model/ids.ts';
+import { keySectionCountOf, keySlotCountOf, servedKeySlotsOf, showKeySlots } from '../../model/keys.ts';
+import { waitMsOf } from '../../model/lease.ts';
+import { DEFAULT_POLICY } from '../../model/policy.ts';
 import {
   checkSetChange,
   keySetOf,
@@ -14,13 +14,13 @@ import {
   parseSetMap,
   type SetEntry,
   type SetMap,
-} from '../../model/sets.js';
-import { isSame } from '../../model/version.js';
-import { RAISE_DELTA_MAX } from '../../model/window.js';
-import type { AuditInfo, Caller, Command, RaiseItem, ReleasedRange } from './command.js';
-import { firstAge, type RaisedSection, withAdvances } from './data-age.js';
-import { IMPORTS_LEVEL, withSpans } from './imports.js';
-import { applyJump, applyRecordTime } from './jump.js';
+} from '../../model/sets.ts';
+import { isSame } from '../../model/version.ts';
+import { RAISE_DELTA_MAX } from '../../model/window.ts';
+import type { AuditInfo, Caller, Command, RaiseItem, ReleasedRange } from './command.ts';
+import { firstAge, type RaisedSection, withAdvances } from './data-age.ts';
+import { IMPORTS_LEVEL, withSpans } from './imports.ts';
+import { applyJump, applyRecordTime } from './jump.ts';
 import {
   bumpVersion,
   type Fold,
@@ -30,12 +30,12 @@ import {
   refuse,
   refuseSuperseded,
   type ApplyResult,
-} from './result.js';
-import { type RangeBounds, type Section, UNTOUCHED } from './section-table.js';
-import { clusterOf, type StoreState } from './state.js';
-import { applyLowerWriteTimeout, applyRaiseWriteTimeout, finishLowering } from './write-timeout.js';
+} from './result.ts';
+import { type RangeBounds, type Section, UNTOUCHED } from './section-table.ts';
+import { clusterOf, type StoreState } from './state.ts';
+import { applyLowerWriteTimeout, applyRaiseWriteTimeout, finishLowering } from './write-timeout.ts';
 
-export type { RaiseOutcome, Refusal, ApplyResult } from './result.js';
+export type { RaiseOutcome, Refusal, ApplyResult } from './result.ts';
 
 /** The number of former incarnations, and of dead ones, remembered per AllocSvr. */
 const INCARNATIONS_MAX = 8;

@@ -1,21 +1,21 @@
-import { assert } from '../../base/assert.js';
-import { optional } from '../../base/errors.js';
-import type { Geometry } from '../../model/geometry.js';
-import { type AllocId, type Incarnation, type SectionId, toSectionId } from '../../model/ids.js';
-import { type KeySlots, keySectionCountOf, totalSectionCountOf } from '../../model/keys.js';
-import { DEFAULT_LEASE_TERMS, type LeaseTerms } from '../../model/lease.js';
-import type { Policy } from '../../model/policy.js';
-import { type RoutingTable, type SectionRange, type StoreEndpoint, unownedCountOf } from '../../model/routing.js';
-import { LINEAGE_MAX, type SetMap } from '../../model/sets.js';
-import { NO_VERSION, type Version } from '../../model/version.js';
-import { type IncomingRange, isSameHandoff, type WindowRange } from '../../model/window.js';
-import type { Caller, Member } from './command.js';
-import type { DataAge } from './data-age.js';
-import { type FrozenBlock, SECTIONS_PER_BLOCK } from './frozen-block.js';
-import { type Imports, NO_IMPORTS } from './imports.js';
-import { isSameCeiling, type RangeBounds, type Section, SectionTable, type UniformRange } from './section-table.js';
+import { assert } from '../../base/assert.ts';
+import { optional } from '../../base/errors.ts';
+import type { Geometry } from '../../model/geometry.ts';
+import { type AllocId, type Incarnation, type SectionId, toSectionId } from '../../model/ids.ts';
+import { type KeySlots, keySectionCountOf, totalSectionCountOf } from '../../model/keys.ts';
+import { DEFAULT_LEASE_TERMS, type LeaseTerms } from '../../model/lease.ts';
+import type { Policy } from '../../model/policy.ts';
+import { type RoutingTable, type SectionRange, type StoreEndpoint, unownedCountOf } from '../../model/routing.ts';
+import { LINEAGE_MAX, type SetMap } from '../../model/sets.ts';
+import { NO_VERSION, type Version } from '../../model/version.ts';
+import { type IncomingRange, isSameHandoff, type WindowRange } from '../../model/window.ts';
+import type { Caller, Member } from './command.ts';
+import type { DataAge } from './data-age.ts';
+import { type FrozenBlock, SECTIONS_PER_BLOCK } from './frozen-block.ts';
+import { type Imports, NO_IMPORTS } from './imports.ts';
+import { isSameCeiling, type RangeBounds, type Section, SectionTable, type UniformRange } from './section-table.ts';
 
-export type { Section } from './section-table.js';
+export type { Section } from './section-table.ts';
 
 /** The size of the audit trail, a ring buffer indexed by decision number. */
 export const AUDIT_MAX = 500;

@@ -1,8 +1,8 @@
-import { KEYS_LEVEL, LOWERING_LEVEL } from '../../model/cluster-level.js';
-import { grantMsOf, writeTimeoutMsOf } from '../../model/stable.js';
-import type { AuditInfo } from './command.js';
-import { bumpVersion, recordAudit, refuse, type ApplyResult } from './result.js';
-import { clusterOf, type StoreState } from './state.js';
+import { KEYS_LEVEL, LOWERING_LEVEL } from '../../model/cluster-level.ts';
+import { grantMsOf, writeTimeoutMsOf } from '../../model/stable.ts';
+import type { AuditInfo } from './command.ts';
+import { bumpVersion, recordAudit, refuse, type ApplyResult } from './result.ts';
+import { clusterOf, type StoreState } from './state.ts';
 
 type Change = AuditInfo & { readonly writeTimeoutMs: number };
 

@@ -2,16 +2,16 @@ import { existsSync } from 'node:fs';
 import { type FileHandle, mkdtemp, open, readdir, rm, symlink } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { ClassicLevel } from 'classic-level';
-import { InvariantError } from '../../base/assert.js';
-import { nextTurn } from '../../base/clock.js';
-import { flushDrive, syncFile } from '../../base/durable-file.js';
-import { hasCode, SeqError } from '../../base/errors.js';
-import { deleteKeptLogs, keepIfDamaged, keptLogsIn, reinstateKeptLogs } from './damaged-logs.js';
-import { type DataDir, requireFileSystem, unsupportedError } from './data-dir.js';
-import { type Database, type DatabaseOperation, type Disk, type DiskFile, RECORDS_PER_TURN_MAX } from './database.js';
-import { CorruptionError } from './errors.js';
-import { disableDamagedBlocks, verifyTables } from './table-check.js';
-import { makePrivateFolder } from '../../base/private-files.js';
+import { InvariantError } from '../../base/assert.ts';
+import { nextTurn } from '../../base/clock.ts';
+import { flushDrive, syncFile } from '../../base/durable-file.ts';
+import { hasCode, SeqError } from '../../base/errors.ts';
+import { deleteKeptLogs, keepIfDamaged, keptLogsIn, reinstateKeptLogs } from './damaged-logs.ts';
+import { type DataDir, requireFileSystem, unsupportedError } from './data-dir.ts';
+import { type Database, type DatabaseOperation, type Disk, type DiskFile, RECORDS_PER_TURN_MAX } from './database.ts';
+import { CorruptionError } from './errors.ts';
+import { disableDamagedBlocks, verifyTables } from './table-check.ts';
+import { makePrivateFolder } from '../../base/private-files.ts';
 
 /** The messages of glibc, musl and macOS for errors that say nothing about the data, such as EIO, ENOSPC and EBUSY. */
 const SYSTEM_ERROR = new RegExp(

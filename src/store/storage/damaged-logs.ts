@@ -2,7 +2,7 @@
 // of that record, such as a raise. So a store keeps a copy for a restore, until it has verified its data.
 import { readdir, rename, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { isLogIntact } from './leveldb-format.js';
+import { isLogIntact } from './leveldb-format.ts';
 
 const SUFFIX = '.damaged';
 

@@ -1,10 +1,10 @@
 import { open, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { createFileSync, renameDurably, syncDirectory, syncFile, writeFileDurably } from '../../base/durable-file.js';
-import { hasCode, SeqError } from '../../base/errors.js';
-import type { Random } from '../../base/random.js';
-import { CorruptionError } from './errors.js';
-import { makePrivateFolder } from '../../base/private-files.js';
+import { createFileSync, renameDurably, syncDirectory, syncFile, writeFileDurably } from '../../base/durable-file.ts';
+import { hasCode, SeqError } from '../../base/errors.ts';
+import type { Random } from '../../base/random.ts';
+import { CorruptionError } from './errors.ts';
+import { makePrivateFolder } from '../../base/private-files.ts';
 
 /** Joining members draw a random id in [JOINER_ID_MIN, JOINER_ID_END). The ids of initial members are lower. */
 const JOINING_ID_MIN = 65_536;

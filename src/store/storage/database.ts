@@ -1,4 +1,4 @@
-import type { DataDir } from './data-dir.js';
+import type { DataDir } from './data-dir.ts';
 
 /** A batch with more records is prepared over several turns of the event loop. A long range has thousands. */
 export const RECORDS_PER_TURN_MAX = 1_000;

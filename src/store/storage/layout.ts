@@ -1,6 +1,6 @@
 import { hash as hashOnce } from 'node:crypto';
 import { crc32 } from 'node:zlib';
-import { requireKnownLevel } from '../../model/cluster-level.js';
+import { requireKnownLevel } from '../../model/cluster-level.ts';
 import {
   type ConfState,
   EMPTY_CONF_STATE,
@@ -8,9 +8,9 @@ import {
   type Index,
   type NodeId,
   type Term,
-} from '../../raft/types.js';
-import type { Identity } from './data-dir.js';
-import { CorruptionError } from './errors.js';
+} from '../../raft/types.ts';
+import type { Identity } from './data-dir.ts';
+import { CorruptionError } from './errors.ts';
 
 /**
  * The keys of the database:

@@ -1,9 +1,9 @@
 import { createHash } from 'node:crypto';
 import { crc32 } from 'node:zlib';
-import { assert } from '../../base/assert.js';
-import { SeqError } from '../../base/errors.js';
-import type { Entry, EntryType, Index } from '../../raft/types.js';
-import { CorruptionError } from './errors.js';
+import { assert } from '../../base/assert.ts';
+import { SeqError } from '../../base/errors.ts';
+import type { Entry, EntryType, Index } from '../../raft/types.ts';
+import { CorruptionError } from './errors.ts';
 
 /**
  * One record of the log on disk: the entries of one append.

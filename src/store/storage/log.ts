@@ -1,8 +1,8 @@
-import { assert } from '../../base/assert.js';
-import { type Entry, type Index, sizeOf, type Term } from '../../raft/types.js';
-import { CorruptionError } from './errors.js';
-import type { LogStart } from './layout.js';
-import { CHAIN_START, decodeChunk, encodeChunk } from './log-chunk.js';
+import { assert } from '../../base/assert.ts';
+import { type Entry, type Index, sizeOf, type Term } from '../../raft/types.ts';
+import { CorruptionError } from './errors.ts';
+import type { LogStart } from './layout.ts';
+import { CHAIN_START, decodeChunk, encodeChunk } from './log-chunk.ts';
 
 /** Maximum size of the cached entries. Older chunks are read from disk on demand. */
 const CACHE_BYTES_MAX = 64 * 1024 * 1024;

@@ -1,9 +1,9 @@
 import { crc32 } from 'node:zlib';
-import { hasCode } from '../../base/errors.js';
-import type { Index, NodeId, Term } from '../../raft/types.js';
-import { realDisk } from './classic-level.js';
-import type { Disk, DiskFile } from './database.js';
-import { CorruptionError } from './errors.js';
+import { hasCode } from '../../base/errors.ts';
+import type { Index, NodeId, Term } from '../../raft/types.ts';
+import { realDisk } from './classic-level.ts';
+import type { Disk, DiskFile } from './database.ts';
+import { CorruptionError } from './errors.ts';
 
 /** A lower bound on the database's contents. It is written only AFTER the database has them. */
 export interface Mark {

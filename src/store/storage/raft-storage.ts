@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
-import { assert } from '../../base/assert.js';
-import { SeqError } from '../../base/errors.js';
-import type { InstallBatch, RaftStorage, StateWrite, StorageBatch } from '../../raft/driver/ports.js';
+import { assert } from '../../base/assert.ts';
+import { SeqError } from '../../base/errors.ts';
+import type { InstallBatch, RaftStorage, StateWrite, StorageBatch } from '../../raft/driver/ports.ts';
 import {
   type ConfState,
   EMPTY_CONF_STATE,
@@ -13,13 +13,13 @@ import {
   type NodeId,
   sizeOf,
   type Term,
-} from '../../raft/types.js';
-import { levelFrom } from '../state/records.js';
-import { LEVEL_KEY } from '../state/state.js';
-import { toCorruption, realDisk } from './classic-level.js';
-import type { DataDir, Identity } from './data-dir.js';
-import { type Database, type Disk, type DatabaseOperation, RECORDS_PER_TURN_MAX } from './database.js';
-import { CorruptionError } from './errors.js';
+} from '../../raft/types.ts';
+import { levelFrom } from '../state/records.ts';
+import { LEVEL_KEY } from '../state/state.ts';
+import { toCorruption, realDisk } from './classic-level.ts';
+import type { DataDir, Identity } from './data-dir.ts';
+import { type Database, type Disk, type DatabaseOperation, RECORDS_PER_TURN_MAX } from './database.ts';
+import { CorruptionError } from './errors.ts';
 import {
   decodeApplied,
   decodeHardState,
@@ -38,9 +38,9 @@ import {
   type LogStart,
   STATE,
   StateDigest,
-} from './layout.js';
-import { COMPACT_CHUNKS_MAX, EMPTY_LOG_START, type ChunkRef, ChunkedLog } from './log.js';
-import { Marker } from './marker.js';
+} from './layout.ts';
+import { COMPACT_CHUNKS_MAX, EMPTY_LOG_START, type ChunkRef, ChunkedLog } from './log.ts';
+import { Marker } from './marker.ts';
 
 /** Every initial member starts with this entry, so it is committed. */
 const BOOTSTRAP_ENTRY: EntryId = { index: 1, term: 1 };

@@ -1,8 +1,8 @@
 import { readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { hasCode } from '../../base/errors.js';
-import { CorruptionError } from './errors.js';
-import { damagedBlocksIn, liveTablesIn } from './leveldb-format.js';
+import { hasCode } from '../../base/errors.ts';
+import { CorruptionError } from './errors.ts';
+import { damagedBlocksIn, liveTablesIn } from './leveldb-format.ts';
 
 /** LevelDB knows only the compression types 0 and 1, and reports a block with any other as corrupt. */
 const INVALID_COMPRESSION = 0xff;

@@ -3,11 +3,11 @@ import http, { type IncomingMessage } from 'node:http';
 import https from 'node:https';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
-import { runProgram } from '../../../src/cli/program.js';
-import { TestCluster } from '../../harness/cluster/cluster.js';
-import { type CertificateFiles, certificateFlags, readCertificate } from '../../harness/cluster/init-certificates.js';
-import { freeServePort, SERVE_OFFSETS, ServedNode } from '../../harness/cluster/served-node.js';
-import type { Stage } from '../stage.js';
+import { runProgram } from '../../../src/cli/program.ts';
+import { TestCluster } from '../../harness/cluster/cluster.ts';
+import { type CertificateFiles, certificateFlags, readCertificate } from '../../harness/cluster/init-certificates.ts';
+import { freeServePort, SERVE_OFFSETS, ServedNode } from '../../harness/cluster/served-node.ts';
+import type { Stage } from '../stage.ts';
 
 const CHORE_LIMIT_MS = 30_000;
 

@@ -1,13 +1,13 @@
 // The process that sends the same calls to several servers at the same moments, and times each reply.
 import { once } from 'node:events';
 import { connect } from 'node:net';
-import { splitAddress } from '../../../src/model/address.js';
-import { quietGrpc } from '../../../src/rpc/transport.js';
-import { pause, untilTrue } from '../../harness/until.js';
-import { answerParent } from '../child.js';
-import { connect as connectClient } from '../clients/connections.js';
-import { type Figures, percentilesOf } from '../results.js';
-import type { Target } from '../servers/server.js';
+import { splitAddress } from '../../../src/model/address.ts';
+import { quietGrpc } from '../../../src/rpc/transport.ts';
+import { pause, untilTrue } from '../../harness/until.ts';
+import { answerParent } from '../child.ts';
+import { connect as connectClient } from '../clients/connections.ts';
+import { type Figures, percentilesOf } from '../results.ts';
+import type { Target } from '../servers/server.ts';
 
 const KEY_COUNT = 100_000;
 const [NEWLINE, MINUS] = Buffer.from('\n-');

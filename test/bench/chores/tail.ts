@@ -1,13 +1,13 @@
 import { getPriority, setPriority } from 'node:os';
-import { NEWEST_RELEASE } from '../../harness/releases/released.js';
-import { pause } from '../../harness/until.js';
-import { Child } from '../child.js';
-import type { Figures } from '../results.js';
-import { redisServer } from '../servers/baselines.js';
-import { cpuMicrosOfAll, type Server } from '../servers/server.js';
-import type { Stage } from '../stage.js';
-import { causeChore, type Chore, CHORES, type Deployment, startOneNode, startThreeMachines } from './deployment.js';
-import type { TailOrder } from './tail-load.js';
+import { NEWEST_RELEASE } from '../../harness/releases/released.ts';
+import { pause } from '../../harness/until.ts';
+import { Child } from '../child.ts';
+import type { Figures } from '../results.ts';
+import { redisServer } from '../servers/baselines.ts';
+import { cpuMicrosOfAll, type Server } from '../servers/server.ts';
+import type { Stage } from '../stage.ts';
+import { causeChore, type Chore, CHORES, type Deployment, startOneNode, startThreeMachines } from './deployment.ts';
+import type { TailOrder } from './tail-load.ts';
 
 const LOAD_SCRIPT = new URL('./tail-load.js', import.meta.url);
 const WARM_UP = { ratePerSecond: 10_000, seconds: 15 };

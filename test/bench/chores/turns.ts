@@ -1,13 +1,13 @@
-import { SeqClient } from '../../../src/client/client.js';
-import { DEFAULT_GEOMETRY, sectionCountOf } from '../../../src/model/geometry.js';
-import { COMPACT_CHUNKS_MAX } from '../../../src/store/storage/log.js';
-import { meteredPlace, turnsIn } from '../../harness/processes/turns.js';
-import { SLOWDOWN } from '../../harness/slowdown.js';
-import { pause } from '../../harness/until.js';
-import { CHORE_TURN_MAX_MS, isGuarded } from '../guards.js';
-import { takeBatches } from '../memory.js';
-import { UIDS_PER_SECTION, withSections } from '../servers/seqsvr.js';
-import type { Stage } from '../stage.js';
+import { SeqClient } from '../../../src/client/client.ts';
+import { DEFAULT_GEOMETRY, sectionCountOf } from '../../../src/model/geometry.ts';
+import { COMPACT_CHUNKS_MAX } from '../../../src/store/storage/log.ts';
+import { meteredPlace, turnsIn } from '../../harness/processes/turns.ts';
+import { SLOWDOWN } from '../../harness/slowdown.ts';
+import { pause } from '../../harness/until.ts';
+import { CHORE_TURN_MAX_MS, isGuarded } from '../guards.ts';
+import { takeBatches } from '../memory.ts';
+import { UIDS_PER_SECTION, withSections } from '../servers/seqsvr.ts';
+import type { Stage } from '../stage.ts';
 import {
   causeChore,
   CHORES,
@@ -15,7 +15,7 @@ import {
   type DeploymentOptions,
   startOneNode,
   startThreeMachines,
-} from './deployment.js';
+} from './deployment.ts';
 
 const KEY_COUNT = 100_000;
 const USED_SECTION_COUNT = 1_000;

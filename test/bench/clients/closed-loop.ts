@@ -1,4 +1,4 @@
-import type { Connection } from './connections.js';
+import type { Connection } from './connections.ts';
 
 export interface ClosedLoad {
   /** The callers of each connection. */

@@ -4,13 +4,13 @@ import http2 from 'node:http2';
 import net from 'node:net';
 import type { Duplex } from 'node:stream';
 import { Redis } from 'ioredis';
-import { unreachable } from '../../../src/base/assert.js';
-import { readCertificate } from '../../harness/cluster/init-certificates.js';
-import { portOf } from '../../harness/ports.js';
-import { projectRoot } from '../../harness/project-root.js';
-import { clientOf } from '../../harness/releases/released.js';
-import type { Target } from '../servers/server.js';
-import { openExchange } from '../wire/exchange-client.js';
+import { unreachable } from '../../../src/base/assert.ts';
+import { readCertificate } from '../../harness/cluster/init-certificates.ts';
+import { portOf } from '../../harness/ports.ts';
+import { projectRoot } from '../../harness/project-root.ts';
+import { clientOf } from '../../harness/releases/released.ts';
+import type { Target } from '../servers/server.ts';
+import { openExchange } from '../wire/exchange-client.ts';
 
 /** About the size of a frame with one key. */
 const ECHO_MESSAGE = Buffer.alloc(64);

@@ -2,12 +2,12 @@ import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { portOf } from '../../harness/ports.js';
-import { Child } from '../child.js';
-import type { Target } from '../servers/server.js';
-import type { Stage } from '../stage.js';
-import type { ClientOptions } from './connections.js';
-import type { ClosedOrder } from './main.js';
+import { portOf } from '../../harness/ports.ts';
+import { Child } from '../child.ts';
+import type { Target } from '../servers/server.ts';
+import type { Stage } from '../stage.ts';
+import type { ClientOptions } from './connections.ts';
+import type { ClosedOrder } from './main.ts';
 
 export const CLIENT_SCRIPT = new URL('./main.js', import.meta.url);
 const KEY_COUNT = 100_000;

@@ -1,10 +1,10 @@
 // A client process. Its connections stay open between the loads that use them.
-import { quietGrpc } from '../../../src/rpc/transport.js';
-import { pause } from '../../harness/until.js';
-import { answerParent } from '../child.js';
-import { openLoop, type OpenLoad } from '../wire/open-loop.js';
-import { closedLoop } from './closed-loop.js';
-import { type ClientOptions, type Connection, connect } from './connections.js';
+import { quietGrpc } from '../../../src/rpc/transport.ts';
+import { pause } from '../../harness/until.ts';
+import { answerParent } from '../child.ts';
+import { openLoop, type OpenLoad } from '../wire/open-loop.ts';
+import { closedLoop } from './closed-loop.ts';
+import { type ClientOptions, type Connection, connect } from './connections.ts';
 
 interface Clients extends ClientOptions {
   readonly clientCount: number;

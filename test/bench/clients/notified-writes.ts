@@ -1,9 +1,9 @@
 import { Redis } from 'ioredis';
-import { portOf } from '../../harness/ports.js';
-import { pause, until } from '../../harness/until.js';
-import type { Target } from '../servers/server.js';
-import type { Stage } from '../stage.js';
-import type { Generator } from './generators.js';
+import { portOf } from '../../harness/ports.ts';
+import { pause, until } from '../../harness/until.ts';
+import type { Target } from '../servers/server.ts';
+import type { Stage } from '../stage.ts';
+import type { Generator } from './generators.ts';
 
 const WRITES_PER_SECOND = 300;
 const INBOX_COUNT = 3_000;

@@ -1,11 +1,11 @@
 import { randomUUID } from 'node:crypto';
-import { DEFAULT_WRITE_TIMEOUT_MS } from '../../../src/model/stable.js';
-import { times } from '../../harness/feed/scene.js';
-import { RespClient, type Value } from '../../harness/interfaces/resp.js';
-import { until } from '../../harness/until.js';
-import type { Target } from '../servers/server.js';
-import type { Stage } from '../stage.js';
-import type { Generator } from './generators.js';
+import { DEFAULT_WRITE_TIMEOUT_MS } from '../../../src/model/stable.ts';
+import { times } from '../../harness/feed/scene.ts';
+import { RespClient, type Value } from '../../harness/interfaces/resp.ts';
+import { until } from '../../harness/until.ts';
+import type { Target } from '../servers/server.ts';
+import type { Stage } from '../stage.ts';
+import type { Generator } from './generators.ts';
 
 const CONNECTION_COUNT = 2;
 /** The longest pipeline of the libraries. */

@@ -1,8 +1,8 @@
 import { ok } from 'node:assert';
 import { setMaxListeners } from 'node:events';
-import { type Feed, SeqClient } from '../../../src/client/client.js';
-import type { Feature } from './loads.js';
-import { type Call, type Prepare, sliceAt, type Workload } from './workload.js';
+import { type Feed, SeqClient } from '../../../src/client/client.ts';
+import type { Feature } from './loads.ts';
+import { type Call, type Prepare, sliceAt, type Workload } from './workload.ts';
 
 const nothing = (): void => undefined;
 

@@ -4,22 +4,22 @@
 import { mkdtempSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { freeServePort, SERVE_OFFSETS, ServedNode } from '../../harness/cluster/served-node.js';
-import { TestCluster } from '../../harness/cluster/cluster.js';
-import { cpuMicrosOf, familyCpuSecondsOf } from '../../harness/processes/process-figures.js';
-import { Program } from '../../harness/processes/program.js';
-import type { Command } from '../../harness/processes/run.js';
-import { projectRoot } from '../../harness/project-root.js';
+import { freeServePort, SERVE_OFFSETS, ServedNode } from '../../harness/cluster/served-node.ts';
+import { TestCluster } from '../../harness/cluster/cluster.ts';
+import { cpuMicrosOf, familyCpuSecondsOf } from '../../harness/processes/process-figures.ts';
+import { Program } from '../../harness/processes/program.ts';
+import type { Command } from '../../harness/processes/run.ts';
+import { projectRoot } from '../../harness/project-root.ts';
 import {
   buildGoProgram,
   buildJavaProgram,
   buildPythonProgram,
   type LibraryBuild,
-} from '../../harness/releases/library-programs.js';
-import type { Figures } from '../results.js';
-import { type OurProtocol, serverOf } from '../servers/seqsvr.js';
-import type { Stage } from '../stage.js';
-import { type FeatureLoad, featureCell, FEATURE_LOADS, type Interface, type Layout, offers } from './loads.js';
+} from '../../harness/releases/library-programs.ts';
+import type { Figures } from '../results.ts';
+import { type OurProtocol, serverOf } from '../servers/seqsvr.ts';
+import type { Stage } from '../stage.ts';
+import { type FeatureLoad, featureCell, FEATURE_LOADS, type Interface, type Layout, offers } from './loads.ts';
 
 /** Calls pick their counters at random from this many. */
 const COUNTER_COUNT = 1_000;

@@ -1,4 +1,4 @@
-import type { Cell } from '../results.js';
+import type { Cell } from '../results.ts';
 
 const LIBRARIES = ['Node', 'Go', 'Java', 'Python', 'asyncio'] as const;
 /** The Node program calls both ports, with `node:http` and with the generated stub. */

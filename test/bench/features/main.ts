@@ -1,9 +1,9 @@
 // The Node program of features.ts. Its argument is `client`, `http` or `grpc`.
 import { createInterface } from 'node:readline';
-import { clientCalls } from './client-calls.js';
-import type { Feature } from './loads.js';
-import { grpcPort, httpPort, portCalls } from './port-calls.js';
-import type { Call, Prepare } from './workload.js';
+import { clientCalls } from './client-calls.ts';
+import type { Feature } from './loads.ts';
+import { grpcPort, httpPort, portCalls } from './port-calls.ts';
+import type { Call, Prepare } from './workload.ts';
 
 const { ADDRESS = '', PREFIX, COUNTERS } = process.env;
 const PREPARE: Readonly<Record<string, () => Prepare>> = {

@@ -5,9 +5,9 @@ import { Agent, type IncomingMessage, request } from 'node:http';
 import { json } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import { credentials } from '@grpc/grpc-js';
-import { SeqServiceClient } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { type Feature, LARGE_SIZE } from './loads.js';
-import { type Call, type Prepare, sliceAt } from './workload.js';
+import { SeqServiceClient } from '../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import { type Feature, LARGE_SIZE } from './loads.ts';
+import { type Call, type Prepare, sliceAt } from './workload.ts';
 
 type Method = 'next' | 'nextMany' | `${'reserve' | 'settle' | 'stable'}${'' | 'Many'}`;
 

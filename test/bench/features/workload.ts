@@ -1,4 +1,4 @@
-import type { FeatureLoad } from './loads.js';
+import type { FeatureLoad } from './loads.ts';
 
 export interface Workload extends FeatureLoad {
   readonly keys: readonly string[];

@@ -1,8 +1,8 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { createInterface } from 'node:readline';
-import type { Command } from '../../harness/processes/run.js';
-import { until } from '../../harness/until.js';
+import type { Command } from '../../harness/processes/run.ts';
+import { until } from '../../harness/until.ts';
 
 const CLIENT_COUNT = 100;
 const ANSWER_LIMIT_MS = 120_000;

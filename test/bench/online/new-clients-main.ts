@@ -1,7 +1,7 @@
 // The process that starts clients at a fixed rate, each for one call.
-import { clientOf } from '../../harness/releases/released.js';
-import { pause } from '../../harness/until.js';
-import { answerParent } from '../child.js';
+import { clientOf } from '../../harness/releases/released.ts';
+import { pause } from '../../harness/until.ts';
+import { answerParent } from '../child.ts';
 
 export interface NewClientsOrder {
   /** The checkout whose client is used. */

@@ -1,10 +1,10 @@
-import { TestCluster } from '../../harness/cluster/cluster.js';
-import { NEWEST_RELEASE } from '../../harness/releases/released.js';
-import { Child } from '../child.js';
-import { cpuMicrosOfAll } from '../servers/server.js';
-import { BUILDS } from '../previous.js';
-import type { Stage } from '../stage.js';
-import type { NewClientsOrder } from './new-clients-main.js';
+import { TestCluster } from '../../harness/cluster/cluster.ts';
+import { NEWEST_RELEASE } from '../../harness/releases/released.ts';
+import { Child } from '../child.ts';
+import { cpuMicrosOfAll } from '../servers/server.ts';
+import { BUILDS } from '../previous.ts';
+import type { Stage } from '../stage.ts';
+import type { NewClientsOrder } from './new-clients-main.ts';
 
 const SCRIPT = new URL('./new-clients-main.js', import.meta.url);
 const COUNT = 1_000;

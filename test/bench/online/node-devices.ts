@@ -1,7 +1,7 @@
 // Follows inboxes with the Node client of the checkout in the first argument. devices.ts describes the rest.
 import { createInterface } from 'node:readline';
-import type { SeqClient } from '../../../src/client/client.js';
-import { clientOf } from '../../harness/releases/released.js';
+import type { SeqClient } from '../../../src/client/client.ts';
+import { clientOf } from '../../harness/releases/released.ts';
 
 const [root = '', endpoints = '', ...counts] = process.argv.slice(2);
 const [clientCount = 0, deviceCount = 0, devicesPerInbox = 0] = counts.map(Number);

@@ -1,19 +1,19 @@
 import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
-import { SeqClient } from '../../../src/client/client.js';
-import { TestCluster } from '../../harness/cluster/cluster.js';
-import { cpuMicrosOf, residentBytesOf } from '../../harness/processes/process-figures.js';
-import type { Command } from '../../harness/processes/run.js';
-import { meteredPlace, turnsIn } from '../../harness/processes/turns.js';
-import { buildGoProgram } from '../../harness/releases/library-programs.js';
-import { NEWEST_RELEASE } from '../../harness/releases/released.js';
-import { pause } from '../../harness/until.js';
-import { BUILDS } from '../previous.js';
-import type { Figures } from '../results.js';
-import type { Stage } from '../stage.js';
-import { Devices } from './devices.js';
-import { Inboxes } from './inboxes.js';
-import { Sender, TIMED_STRIDE } from './sender.js';
+import { SeqClient } from '../../../src/client/client.ts';
+import { TestCluster } from '../../harness/cluster/cluster.ts';
+import { cpuMicrosOf, residentBytesOf } from '../../harness/processes/process-figures.ts';
+import type { Command } from '../../harness/processes/run.ts';
+import { meteredPlace, turnsIn } from '../../harness/processes/turns.ts';
+import { buildGoProgram } from '../../harness/releases/library-programs.ts';
+import { NEWEST_RELEASE } from '../../harness/releases/released.ts';
+import { pause } from '../../harness/until.ts';
+import { BUILDS } from '../previous.ts';
+import type { Figures } from '../results.ts';
+import type { Stage } from '../stage.ts';
+import { Devices } from './devices.ts';
+import { Inboxes } from './inboxes.ts';
+import { Sender, TIMED_STRIDE } from './sender.ts';
 
 /** The second is just under the limit of a node. */
 export const DEVICE_COUNTS = [19_000, 190_000] as const;

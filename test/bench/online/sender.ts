@@ -1,9 +1,9 @@
-import type { SeqClient } from '../../../src/client/client.js';
-import { scaled } from '../../harness/slowdown.js';
-import { pause } from '../../harness/until.js';
-import { violation } from '../../harness/violation.js';
-import type { Figures } from '../results.js';
-import type { Inboxes } from './inboxes.js';
+import type { SeqClient } from '../../../src/client/client.ts';
+import { scaled } from '../../harness/slowdown.ts';
+import { pause } from '../../harness/until.ts';
+import { violation } from '../../harness/violation.ts';
+import type { Figures } from '../results.ts';
+import type { Inboxes } from './inboxes.ts';
 
 /** The application reports only every so many inboxes, which get the timed messages. A prime covers all clients. */
 export const TIMED_STRIDE = 101;

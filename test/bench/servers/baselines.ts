@@ -1,13 +1,13 @@
 import { join } from 'node:path';
-import { freePorts, portOf } from '../../harness/ports.js';
-import { GuardedProcess } from '../../harness/processes/guarded-process.js';
-import { type RedisOptions, type RedisTls, startRedis } from '../../harness/processes/redis.js';
-import { run } from '../../harness/processes/tools.js';
-import { until } from '../../harness/until.js';
-import { Child } from '../child.js';
-import type { Stage } from '../stage.js';
-import type { EchoOptions } from './echo-main.js';
-import type { Server } from './server.js';
+import { freePorts, portOf } from '../../harness/ports.ts';
+import { GuardedProcess } from '../../harness/processes/guarded-process.ts';
+import { type RedisOptions, type RedisTls, startRedis } from '../../harness/processes/redis.ts';
+import { run } from '../../harness/processes/tools.ts';
+import { until } from '../../harness/until.ts';
+import { Child } from '../child.ts';
+import type { Stage } from '../stage.ts';
+import type { EchoOptions } from './echo-main.ts';
+import type { Server } from './server.ts';
 
 const START_LIMIT_MS = 20_000;
 

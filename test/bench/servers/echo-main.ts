@@ -5,7 +5,7 @@ import http from 'node:http';
 import http2 from 'node:http2';
 import https from 'node:https';
 import net from 'node:net';
-import { answerParent } from '../child.js';
+import { answerParent } from '../child.ts';
 
 export interface EchoOptions {
   readonly protocol: 'socket' | 'http2' | 'http';

@@ -1,10 +1,10 @@
-import { systemClock } from '../../../src/base/clock.js';
-import { ChannelPool } from '../../../src/rpc/client/channel-pool.js';
-import { PlacementServiceService } from '../../../src/rpc/gen/seqsvr/v1/placement.js';
-import { type ClusterOptions, TestCluster } from '../../harness/cluster/cluster.js';
-import { pause, until } from '../../harness/until.js';
-import type { Stage } from '../stage.js';
-import type { Server } from './server.js';
+import { systemClock } from '../../../src/base/clock.ts';
+import { ChannelPool } from '../../../src/rpc/client/channel-pool.ts';
+import { PlacementServiceService } from '../../../src/rpc/gen/seqsvr/v1/placement.ts';
+import { type ClusterOptions, TestCluster } from '../../harness/cluster/cluster.ts';
+import { pause, until } from '../../harness/until.ts';
+import type { Stage } from '../stage.ts';
+import type { Server } from './server.ts';
 
 /** The default. */
 export const UIDS_PER_SECTION = 100_000;

@@ -1,5 +1,5 @@
-import type { CertificateFiles } from '../../harness/cluster/init-certificates.js';
-import { cpuMicrosOf, familyOf } from '../../harness/processes/process-figures.js';
+import type { CertificateFiles } from '../../harness/cluster/init-certificates.ts';
+import { cpuMicrosOf, familyOf } from '../../harness/processes/process-figures.ts';
 
 /** `exchange` is a raw stream of our own protocol. The echoes are `http2` and `socket`. */
 export type Protocol = 'seqsvr' | 'exchange' | 'redis' | 'redis-wait' | 'http' | 'http2' | 'socket';

@@ -1,8 +1,8 @@
-import { every, systemClock } from '../../../src/base/clock.js';
-import { SeqClient } from '../../../src/client/client.js';
-import type { TestCluster } from '../../harness/cluster/cluster.js';
-import { pause } from '../../harness/until.js';
-import { metricOf, moveSection, pin, scrape, UIDS_PER_SECTION } from '../servers/seqsvr.js';
+import { every, systemClock } from '../../../src/base/clock.ts';
+import { SeqClient } from '../../../src/client/client.ts';
+import type { TestCluster } from '../../harness/cluster/cluster.ts';
+import { pause } from '../../harness/until.ts';
+import { metricOf, moveSection, pin, scrape, UIDS_PER_SECTION } from '../servers/seqsvr.ts';
 
 /** Each round causes a raise in another of these. */
 const UNUSED_SECTION_COUNT = 100;

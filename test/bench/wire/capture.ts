@@ -1,7 +1,7 @@
 import { readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { pause, until } from '../../harness/until.js';
-import { GuardedProcess } from '../../harness/processes/guarded-process.js';
+import { pause, until } from '../../harness/until.ts';
+import { GuardedProcess } from '../../harness/processes/guarded-process.ts';
 
 const START_LIMIT_MS = 10_000;
 const BUFFER_KIB = 65_536;

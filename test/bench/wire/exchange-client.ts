@@ -1,9 +1,9 @@
 import { connect } from 'node:http2';
-import { OpsFrame, OpsReply, SeqServiceService } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { pause } from '../../harness/until.js';
-import type { Connection } from '../clients/connections.js';
-import { UIDS_PER_SECTION } from '../servers/seqsvr.js';
-import { grpcMessage, grpcParser } from './exchange-parser.js';
+import { OpsFrame, OpsReply, SeqServiceService } from '../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import { pause } from '../../harness/until.ts';
+import type { Connection } from '../clients/connections.ts';
+import { UIDS_PER_SECTION } from '../servers/seqsvr.ts';
+import { grpcMessage, grpcParser } from './exchange-parser.ts';
 
 const ATTEMPTS_MAX = 100;
 const RETRY_AFTER_MS = 10;

@@ -1,19 +1,19 @@
 import { execFile } from 'node:child_process';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { portOf } from '../../harness/ports.js';
-import { projectRoot } from '../../harness/project-root.js';
-import { Child } from '../child.js';
-import { CLIENT_SCRIPT } from '../clients/generators.js';
-import type { OpenOrder } from '../clients/main.js';
-import { percentilesOf } from '../results.js';
-import { startSmallCluster, UIDS_PER_SECTION } from '../servers/seqsvr.js';
-import type { Stage } from '../stage.js';
-import { Background, LOADED_SECTIONS } from './background.js';
-import { Capture } from './capture.js';
-import type { OpenFigures } from './open-loop.js';
-import { type Pair, pairsOf } from './pairing.js';
-import { segmentsOf } from './segments.js';
+import { portOf } from '../../harness/ports.ts';
+import { projectRoot } from '../../harness/project-root.ts';
+import { Child } from '../child.ts';
+import { CLIENT_SCRIPT } from '../clients/generators.ts';
+import type { OpenOrder } from '../clients/main.ts';
+import { percentilesOf } from '../results.ts';
+import { startSmallCluster, UIDS_PER_SECTION } from '../servers/seqsvr.ts';
+import type { Stage } from '../stage.ts';
+import { Background, LOADED_SECTIONS } from './background.ts';
+import { Capture } from './capture.ts';
+import type { OpenFigures } from './open-loop.ts';
+import { type Pair, pairsOf } from './pairing.ts';
+import { segmentsOf } from './segments.ts';
 
 /** Calls a second. They arrive evenly, each in a frame of its own. */
 export const WIRE_RATES = [2_000, 10_000] as const;

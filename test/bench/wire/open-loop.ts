@@ -1,4 +1,4 @@
-import { nextTurn } from '../../harness/until.js';
+import { nextTurn } from '../../harness/until.ts';
 
 export interface OpenLoad {
   readonly ratePerSecond: number;

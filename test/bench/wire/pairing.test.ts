@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { GetRouteRequest, OpsFrame, OpsReply } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { pairsOf } from './pairing.js';
-import { grpcMessage } from './exchange-parser.js';
-import { type Segment, segmentsOf } from './segments.js';
+import { GetRouteRequest, OpsFrame, OpsReply } from '../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import { pairsOf } from './pairing.ts';
+import { grpcMessage } from './exchange-parser.ts';
+import { type Segment, segmentsOf } from './segments.ts';
 
 const [SERVER, CLIENT] = [20_000, 40_000];
 const PREFACE = Buffer.from('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n');

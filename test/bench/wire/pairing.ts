@@ -1,5 +1,5 @@
-import { exchangeParser, type Parser } from './exchange-parser.js';
-import { Reassembler, type Segment } from './segments.js';
+import { exchangeParser, type Parser } from './exchange-parser.ts';
+import { Reassembler, type Segment } from './segments.ts';
 
 /** Operations that were requested in one message and answered in one message. */
 export interface Pair {

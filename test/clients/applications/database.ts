@@ -1,6 +1,6 @@
 import pg from 'pg';
-import type { PostgresServer } from '../../harness/processes/postgres.js';
-import type { Env } from '../../harness/processes/run.js';
+import type { PostgresServer } from '../../harness/processes/postgres.ts';
+import type { Env } from '../../harness/processes/run.ts';
 
 /**
  * The commit of a "slow" message takes 300 ms, so readers pass it if its writer settles before the commit. While the

@@ -1,4 +1,4 @@
-import { violation } from '../../harness/violation.js';
+import { violation } from '../../harness/violation.ts';
 
 /** What the sync endpoint returns and a stream pushes. */
 export interface Page {

@@ -3,7 +3,7 @@ import { get } from 'node:http';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
-import { type Application, HERE, installNodePackages, WORK } from '../languages/language.js';
+import { type Application, HERE, installNodePackages, WORK } from '../languages/language.ts';
 
 const FOLDER = join(WORK, 'websocket');
 

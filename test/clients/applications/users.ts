@@ -1,9 +1,9 @@
-import { messageOf } from '../../../src/base/errors.js';
-import { pause } from '../../harness/until.js';
-import type { Worker } from '../faults.js';
-import type { Application } from '../languages/language.js';
-import { Inbox, READERS } from './inbox.js';
-import { openStream } from './streams.js';
+import { messageOf } from '../../../src/base/errors.ts';
+import { pause } from '../../harness/until.ts';
+import type { Worker } from '../faults.ts';
+import type { Application } from '../languages/language.ts';
+import { Inbox, READERS } from './inbox.ts';
+import { openStream } from './streams.ts';
 
 const SENDER_COUNT = 12;
 /** This many consecutive messages go to one inbox, so that its writes overlap. */

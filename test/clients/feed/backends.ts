@@ -1,14 +1,14 @@
-import { systemClock } from '../../../src/base/clock.js';
-import { messageOf } from '../../../src/base/errors.js';
-import { SeqClient } from '../../../src/client/client.js';
-import type { TestCluster } from '../../harness/cluster/cluster.js';
-import { mappedCounterOf, openNodeFeed } from '../../harness/feed/node-feed.js';
-import type { Backend } from '../../harness/feed/scene.js';
-import { skip } from '../../harness/skip.js';
-import { scaled } from '../../harness/slowdown.js';
-import { LANGUAGES } from '../languages.js';
-import { Library } from '../library.js';
-import { DrivenFeed } from './driver.js';
+import { systemClock } from '../../../src/base/clock.ts';
+import { messageOf } from '../../../src/base/errors.ts';
+import { SeqClient } from '../../../src/client/client.ts';
+import type { TestCluster } from '../../harness/cluster/cluster.ts';
+import { mappedCounterOf, openNodeFeed } from '../../harness/feed/node-feed.ts';
+import type { Backend } from '../../harness/feed/scene.ts';
+import { skip } from '../../harness/skip.ts';
+import { scaled } from '../../harness/slowdown.ts';
+import { LANGUAGES } from '../languages.ts';
+import { Library } from '../library.ts';
+import { DrivenFeed } from './driver.ts';
 
 interface BackendOptions {
   /** The node to whose Redis port the libraries connect. */

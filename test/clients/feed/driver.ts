@@ -2,11 +2,11 @@ import { once } from 'node:events';
 import { type AddressInfo, createServer, type Server } from 'node:net';
 import { createInterface } from 'node:readline';
 import { expect } from 'chai';
-import type { Page } from '../../../src/client/client.js';
-import type { MemoryTable, RowText } from '../../harness/feed/memory-table.js';
-import type { Cursors, ManyPages, Settings, SyncTerms, TestedFeed, TestedFollow } from '../../harness/feed/scene.js';
-import { until } from '../../harness/until.js';
-import type { Library, LibraryCall } from '../library.js';
+import type { Page } from '../../../src/client/client.ts';
+import type { MemoryTable, RowText } from '../../harness/feed/memory-table.ts';
+import type { Cursors, ManyPages, Settings, SyncTerms, TestedFeed, TestedFollow } from '../../harness/feed/scene.ts';
+import { until } from '../../harness/until.ts';
+import type { Library, LibraryCall } from '../library.ts';
 
 const LIMIT_MS = 60_000;
 /** A follow without news may have to wait a minute for the feed's next sample. */

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import type { Scene, TestedFeed } from '../../harness/feed/scene.js';
+import type { Scene, TestedFeed } from '../../harness/feed/scene.ts';
 
 const WRITING_MS = 24_000;
 /** Longer than a number stays recent, together with the longest pause of a device. */

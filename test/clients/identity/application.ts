@@ -1,10 +1,10 @@
 import { expect } from 'chai';
-import type { Command } from '../../harness/processes/run.js';
-import { pause, until } from '../../harness/until.js';
-import { violation } from '../../harness/violation.js';
-import { Library, type LibraryCall } from '../library.js';
-import { Tap } from '../tap.js';
-import { BAND_SIZE, type Ports, type Server, type Stops } from './servers.js';
+import type { Command } from '../../harness/processes/run.ts';
+import { pause, until } from '../../harness/until.ts';
+import { violation } from '../../harness/violation.ts';
+import { Library, type LibraryCall } from '../library.ts';
+import { Tap } from '../tap.ts';
+import { BAND_SIZE, type Ports, type Server, type Stops } from './servers.ts';
 
 /** Outlasts a process's start and a call's timeout. */
 const PATIENT_MS = 45_000;

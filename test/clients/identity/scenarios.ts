@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { pause } from '../../harness/until.js';
-import type { Tap } from '../tap.js';
-import { type Application, DIFFERENT_CLUSTERS, NOT_SEQSVR } from './application.js';
-import type { Server, Servers } from './servers.js';
+import { pause } from '../../harness/until.ts';
+import type { Tap } from '../tap.ts';
+import { type Application, DIFFERENT_CLUSTERS, NOT_SEQSVR } from './application.ts';
+import type { Server, Servers } from './servers.ts';
 
 export type Scenario = (app: Application, servers: Servers) => Promise<void>;
 

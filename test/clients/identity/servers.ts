@@ -1,18 +1,18 @@
 import { mkdtempSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { SeqClient } from '../../../src/client/client.js';
-import { type ClusterOptions, TestCluster } from '../../harness/cluster/cluster.js';
-import { untilReady } from '../../harness/cluster/fronted-clusters.js';
-import { NodeProcess } from '../../harness/cluster/node-process.js';
-import { RespClient } from '../../harness/interfaces/resp.js';
-import { freePorts } from '../../harness/ports.js';
-import { findProgram } from '../../harness/processes/find-program.js';
-import { startRedis } from '../../harness/processes/redis.js';
-import { projectRoot } from '../../harness/project-root.js';
-import { Seqctl } from '../../harness/releases/seqctl.js';
-import { skip } from '../../harness/skip.js';
-import { until } from '../../harness/until.js';
-import { Tap } from '../tap.js';
+import { SeqClient } from '../../../src/client/client.ts';
+import { type ClusterOptions, TestCluster } from '../../harness/cluster/cluster.ts';
+import { untilReady } from '../../harness/cluster/fronted-clusters.ts';
+import { NodeProcess } from '../../harness/cluster/node-process.ts';
+import { RespClient } from '../../harness/interfaces/resp.ts';
+import { freePorts } from '../../harness/ports.ts';
+import { findProgram } from '../../harness/processes/find-program.ts';
+import { startRedis } from '../../harness/processes/redis.ts';
+import { projectRoot } from '../../harness/project-root.ts';
+import { Seqctl } from '../../harness/releases/seqctl.ts';
+import { skip } from '../../harness/skip.ts';
+import { until } from '../../harness/until.ts';
+import { Tap } from '../tap.ts';
 
 /** Each history issues numbers in (base, base + BAND_SIZE), so a number shows where it came from. */
 export const BAND_SIZE = 1_000_000n;

@@ -1,7 +1,7 @@
 import { join } from 'node:path';
-import { type Command, run } from '../../harness/processes/run.js';
-import { CHAT_ROUTES } from '../services/routes.js';
-import { EXAMPLES, FETCH_LIMIT_MS, filesIn, HERE, installOnce, type Language, LIBRARIES, WORK } from './language.js';
+import { type Command, run } from '../../harness/processes/run.ts';
+import { CHAT_ROUTES } from '../services/routes.ts';
+import { EXAMPLES, FETCH_LIMIT_MS, filesIn, HERE, installOnce, type Language, LIBRARIES, WORK } from './language.ts';
 
 export const QUICK_GO = {
   GOFLAGS: `'-gcflags=all=-N -l -dwarf=false' -ldflags=-w -buildvcs=false`,

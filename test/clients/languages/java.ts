@@ -1,8 +1,8 @@
 import { cpSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
-import { type Command, type Env, run } from '../../harness/processes/run.js';
-import { projectRoot } from '../../harness/project-root.js';
-import { INBOX_ROUTES } from '../services/routes.js';
+import { type Command, type Env, run } from '../../harness/processes/run.ts';
+import { projectRoot } from '../../harness/project-root.ts';
+import { INBOX_ROUTES } from '../services/routes.ts';
 import {
   type Application,
   editFile,
@@ -15,7 +15,7 @@ import {
   LIBRARIES,
   type Service,
   WORK,
-} from './language.js';
+} from './language.ts';
 
 /** These programs are short-lived, so a quick start counts for more than fast code. */
 export const QUICK_JVM = ['-XX:TieredStopAtLevel=1', '-XX:+UseSerialGC'];

@@ -1,10 +1,10 @@
 import { join } from 'node:path';
-import type { Command } from '../../harness/processes/run.js';
-import { projectRoot } from '../../harness/project-root.js';
-import { urlOf } from '../applications/database.js';
-import { INBOX_SYNC_ROUTES, MANUAL_ROUTES } from '../services/routes.js';
-import { buildRecipes, commandOf, fetchStacks } from '../stacks/recipes.js';
-import { HERE, installNodePackages, type Language, WORK } from './language.js';
+import type { Command } from '../../harness/processes/run.ts';
+import { projectRoot } from '../../harness/project-root.ts';
+import { urlOf } from '../applications/database.ts';
+import { INBOX_SYNC_ROUTES, MANUAL_ROUTES } from '../services/routes.ts';
+import { buildRecipes, commandOf, fetchStacks } from '../stacks/recipes.ts';
+import { HERE, installNodePackages, type Language, WORK } from './language.ts';
 
 /** Where the packages of test/clients/node/package.json are installed. */
 export const NODE_FOLDER = join(WORK, 'node');

@@ -1,7 +1,7 @@
 import { cpSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { type Command, run } from '../../harness/processes/run.js';
-import { DJANGO_ROUTES, INBOX_ROUTES } from '../services/routes.js';
+import { type Command, run } from '../../harness/processes/run.ts';
+import { DJANGO_ROUTES, INBOX_ROUTES } from '../services/routes.ts';
 import {
   type Application,
   type ConnectingLibrary,
@@ -15,7 +15,7 @@ import {
   LIBRARIES,
   type Service,
   WORK,
-} from './language.js';
+} from './language.ts';
 
 const TOOLS = join(WORK, 'python');
 const LIBRARY = join(WORK, 'python-library');

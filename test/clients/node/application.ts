@@ -1,5 +1,5 @@
 // Uses the Node client as an application does, under any runtime, and prints what happened. It must exit by itself.
-import { SeqClient, type SeqError } from '../../../src/client/client.js';
+import { SeqClient, type SeqError } from '../../../src/client/client.ts';
 
 const [endpoint = '', key = '', timeoutMs] = process.argv.slice(2);
 const options = { endpoints: [endpoint], timeoutMs: Number(timeoutMs), onWarning: () => undefined };

@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
-import { SeqClient } from '../../../src/client/client.js';
+import { SeqClient } from '../../../src/client/client.ts';
 
 const { ADDRESS: address = '', TLS_FOLDER: folder = '' } = process.env;
 const read = (name: string): string => readFileSync(join(folder, name), 'utf8');

@@ -3,7 +3,7 @@ import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { Redis } from 'ioredis';
-import { messageOf } from '../../../src/base/errors.js';
+import { messageOf } from '../../../src/base/errors.ts';
 
 /**
  * Runs the requests of ../driver.ts. The arguments are the library, and the folder in which node-redis is installed.

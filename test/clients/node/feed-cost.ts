@@ -2,7 +2,7 @@
 import { createInterface } from 'node:readline';
 import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
-import { SeqClient } from '../../../src/client/client.js';
+import { SeqClient } from '../../../src/client/client.ts';
 
 const CALLER_COUNT = 64;
 const SELECT = 'SELECT seq, sent FROM messages WHERE inbox = $1 AND seq > $2 ORDER BY seq LIMIT $3';

@@ -1,7 +1,7 @@
 // Runs `next`, `write` and `followEarly` of ../library.ts on keys, with the Node client over gRPC.
 import { createInterface } from 'node:readline';
-import { messageOf, SeqError } from '../../../src/base/errors.js';
-import { SeqClient } from '../../../src/client/client.js';
+import { messageOf, SeqError } from '../../../src/base/errors.ts';
+import { SeqClient } from '../../../src/client/client.ts';
 
 const { SEQSVR_URL: url = '', SEQSVR_NODES: nodes = new URL(url).host, SEQSVR_CLUSTER: cluster } = process.env;
 const client = SeqClient.lazy({ endpoints: nodes.split(','), ...(cluster !== undefined && { cluster }) });

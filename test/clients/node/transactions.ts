@@ -1,8 +1,8 @@
 // Runs the calls of ../transactions/driver.ts with the Node client.
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { createInterface } from 'node:readline';
-import { messageOf } from '../../../src/base/errors.js';
-import { Expired, LateCommit, RolledBack, SeqClient, SeqError } from '../../../src/client/client.js';
+import { messageOf } from '../../../src/base/errors.ts';
+import { Expired, LateCommit, RolledBack, SeqClient, SeqError } from '../../../src/client/client.ts';
 
 const endpoints = [process.env['SEQSVR_ENDPOINTS']!];
 const client = SeqClient.lazy({

@@ -1,9 +1,9 @@
 import { get } from 'node:http';
 import { createInterface } from 'node:readline';
 import { expect } from 'chai';
-import { openWebsocket } from '../applications/streams.js';
-import type { RunningService } from './running-service.js';
-import type { ServicePage } from './routes.js';
+import { openWebsocket } from '../applications/streams.ts';
+import type { RunningService } from './running-service.ts';
+import type { ServicePage } from './routes.ts';
 
 /** A device's copy of one user's messages. */
 export class Device {

@@ -5,8 +5,8 @@ import { join } from 'node:path';
 import { json } from 'node:stream/consumers';
 import { pathToFileURL } from 'node:url';
 import { transformSync } from 'esbuild';
-import { blocksOf } from '../../harness/blocks.js';
-import { projectRoot } from '../../harness/project-root.js';
+import { blocksOf } from '../../harness/blocks.ts';
+import { projectRoot } from '../../harness/project-root.ts';
 
 const ROUTE = /^\/inboxes\/([\w-]{1,64})\/messages(?:\/([\w-]+))?$/;
 

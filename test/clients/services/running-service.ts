@@ -5,16 +5,16 @@ import { type AddressInfo, connect, createServer, type Server, type Socket } fro
 import { join } from 'node:path';
 import { text as readText } from 'node:stream/consumers';
 import { expect } from 'chai';
-import { messageOf } from '../../../src/base/errors.js';
-import { freePort } from '../../harness/ports.js';
-import { GuardedProcess } from '../../harness/processes/guarded-process.js';
-import { Database } from '../../harness/processes/mark-database.js';
-import type { PgBouncer } from '../../harness/processes/pgbouncer.js';
-import type { Env } from '../../harness/processes/run.js';
-import type { SqlServer } from '../../harness/processes/sql-server.js';
-import { until } from '../../harness/until.js';
-import { HERE, type Service } from '../languages/language.js';
-import type { Call, Routes } from './routes.js';
+import { messageOf } from '../../../src/base/errors.ts';
+import { freePort } from '../../harness/ports.ts';
+import { GuardedProcess } from '../../harness/processes/guarded-process.ts';
+import { Database } from '../../harness/processes/mark-database.ts';
+import type { PgBouncer } from '../../harness/processes/pgbouncer.ts';
+import type { Env } from '../../harness/processes/run.ts';
+import type { SqlServer } from '../../harness/processes/sql-server.ts';
+import { until } from '../../harness/until.ts';
+import { HERE, type Service } from '../languages/language.ts';
+import type { Call, Routes } from './routes.ts';
 
 const START_LIMIT_MS = 180_000;
 const ANSWER_LIMIT_MS = 60_000;

@@ -1,14 +1,14 @@
 import { setMaxListeners } from 'node:events';
 import { expect } from 'chai';
 import type { Browser } from 'playwright-core';
-import { positionOf } from '../../../src/client/client.js';
-import { times } from '../../harness/feed/scene.js';
-import { scaled } from '../../harness/slowdown.js';
-import { pause, until } from '../../harness/until.js';
-import { violation } from '../../harness/violation.js';
-import { Device } from './device.js';
-import type { Call } from './routes.js';
-import type { RunningService } from './running-service.js';
+import { positionOf } from '../../../src/client/client.ts';
+import { times } from '../../harness/feed/scene.ts';
+import { scaled } from '../../harness/slowdown.ts';
+import { pause, until } from '../../harness/until.ts';
+import { violation } from '../../harness/violation.ts';
+import { Device } from './device.ts';
+import type { Call } from './routes.ts';
+import type { RunningService } from './running-service.ts';
 
 /** Below the 20 s of a long poll, and the 12 s that a wrong counter or an open reservation would cost. */
 const PROMPT_MS = scaled(6_000, { atMostMs: 10_000 });

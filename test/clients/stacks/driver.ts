@@ -5,11 +5,11 @@ import { readFileSync } from 'node:fs';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
-import { messageOf } from '../../../src/base/errors.js';
-import { type Counter, SeqClient, type Work } from '../../../src/client/client.js';
-import { FENCE_FOLDER } from '../../harness/processes/mark-database.js';
-import { eventually, pause, until } from '../../harness/until.js';
-import { type Handler, loadStack, type Message } from './stack.js';
+import { messageOf } from '../../../src/base/errors.ts';
+import { type Counter, SeqClient, type Work } from '../../../src/client/client.ts';
+import { FENCE_FOLDER } from '../../harness/processes/mark-database.ts';
+import { eventually, pause, until } from '../../harness/until.ts';
+import { type Handler, loadStack, type Message } from './stack.ts';
 
 const LIMIT_MS = 40_000;
 const WRITER_COUNT = 8;

@@ -1,13 +1,13 @@
 import { existsSync, mkdtempSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
-import { messageOf } from '../../../src/base/errors.js';
-import { freePort } from '../../harness/ports.js';
-import { findProgram } from '../../harness/processes/find-program.js';
-import { GuardedProcess } from '../../harness/processes/guarded-process.js';
-import { projectRoot } from '../../harness/project-root.js';
-import { until } from '../../harness/until.js';
-import { STACKS_FOLDER } from './recipes.js';
+import { messageOf } from '../../../src/base/errors.ts';
+import { freePort } from '../../harness/ports.ts';
+import { findProgram } from '../../harness/processes/find-program.ts';
+import { GuardedProcess } from '../../harness/processes/guarded-process.ts';
+import { projectRoot } from '../../harness/project-root.ts';
+import { until } from '../../harness/until.ts';
+import { STACKS_FOLDER } from './recipes.ts';
 
 const START_LIMIT_MS = 60_000;
 /** Where `.ci/install` puts it. */

@@ -1,10 +1,10 @@
 import { cpSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { blocksOf } from '../../harness/blocks.js';
-import { markBlock } from '../../harness/processes/mark-database.js';
-import { type Command, run } from '../../harness/processes/run.js';
-import { projectRoot } from '../../harness/project-root.js';
-import { HERE, installNodePackages, WORK } from '../languages/language.js';
+import { blocksOf } from '../../harness/blocks.ts';
+import { markBlock } from '../../harness/processes/mark-database.ts';
+import { type Command, run } from '../../harness/processes/run.ts';
+import { projectRoot } from '../../harness/project-root.ts';
+import { HERE, installNodePackages, WORK } from '../languages/language.ts';
 
 /** Each is a heading of docs/transactions.md. */
 export const STACKS = ['Drizzle', 'Knex', 'Sequelize', 'MikroORM', 'Prisma', 'NestJS', 'MongoDB'] as const;

@@ -1,7 +1,7 @@
 // Serves a recipe to applications.suite.ts. The transaction begins before the write, and goes on after it.
 import { json } from 'node:stream/consumers';
-import type { Page } from '../../../src/client/client.js';
-import { loadStack, type Message } from './stack.js';
+import type { Page } from '../../../src/client/client.ts';
+import { loadStack, type Message } from './stack.ts';
 
 const { client, transaction, renumberIfLate, save, read, pool, express } = await loadStack(process.argv[2]!);
 const application = express();

@@ -2,7 +2,7 @@ import type { Server, ServerResponse } from 'node:http';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import type { Pool } from 'pg';
-import type { SeqClient, StableRange } from '../../../src/client/client.js';
+import type { SeqClient, StableRange } from '../../../src/client/client.ts';
 
 /** The deferred constraints let a test make COMMIT fail. */
 const SCHEMA = `

@@ -2,11 +2,11 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { blocksOf } from '../../harness/blocks.js';
-import { type Env, run } from '../../harness/processes/run.js';
-import { projectRoot } from '../../harness/project-root.js';
-import { HERE, installNodePackages, installOnce, WORK } from '../languages/language.js';
-import { linkClient } from '../stacks/recipes.js';
+import { blocksOf } from '../../harness/blocks.ts';
+import { type Env, run } from '../../harness/processes/run.ts';
+import { projectRoot } from '../../harness/project-root.ts';
+import { HERE, installNodePackages, installOnce, WORK } from '../languages/language.ts';
+import { linkClient } from '../stacks/recipes.ts';
 
 export const STORES_FOLDER = join(WORK, 'stores');
 const RECIPES = join(STORES_FOLDER, 'recipes');

@@ -1,8 +1,8 @@
 import { randomUUID } from 'node:crypto';
-import type { RowsRequest } from '../../../src/client/client.js';
-import { pause } from '../../harness/until.js';
-import type { importRecipe } from './recipes.js';
-import type { Inboxes } from './traffic.js';
+import type { RowsRequest } from '../../../src/client/client.ts';
+import { pause } from '../../harness/until.ts';
+import type { importRecipe } from './recipes.ts';
+import type { Inboxes } from './traffic.ts';
 
 const BODY = 'x'.repeat(100);
 const PAGE_SIZE = 500;

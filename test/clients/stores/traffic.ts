@@ -1,13 +1,13 @@
 import { randomUUID } from 'node:crypto';
 import { setMaxListeners } from 'node:events';
 import { expect } from 'chai';
-import { SeqError } from '../../../src/base/errors.js';
-import type { Feed, Page } from '../../../src/client/client.js';
-import { DEFAULT_WRITE_TIMEOUT_MS, stableAfterMsOf } from '../../../src/model/stable.js';
-import { times } from '../../harness/feed/scene.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
-import { pause, until } from '../../harness/until.js';
-import { violation } from '../../harness/violation.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import type { Feed, Page } from '../../../src/client/client.ts';
+import { DEFAULT_WRITE_TIMEOUT_MS, stableAfterMsOf } from '../../../src/model/stable.ts';
+import { times } from '../../harness/feed/scene.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
+import { pause, until } from '../../harness/until.ts';
+import { violation } from '../../harness/violation.ts';
 
 const INBOX_COUNT = 4;
 const WRITER_COUNT = 8;

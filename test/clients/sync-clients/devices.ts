@@ -1,6 +1,6 @@
 import { randomUUID } from 'node:crypto';
-import { nextTurn } from '../../harness/until.js';
-import { loadSyncClient } from './recipes.js';
+import { nextTurn } from '../../harness/until.ts';
+import { loadSyncClient } from './recipes.ts';
 
 /** A published client with its database in memory. */
 export interface Device {

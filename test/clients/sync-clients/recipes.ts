@@ -2,11 +2,11 @@ import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { type Block, blocksOf } from '../../harness/blocks.js';
-import { run } from '../../harness/processes/run.js';
-import { projectRoot } from '../../harness/project-root.js';
-import { HERE, installNodePackages, WORK } from '../languages/language.js';
-import { linkClient } from '../stacks/recipes.js';
+import { type Block, blocksOf } from '../../harness/blocks.ts';
+import { run } from '../../harness/processes/run.ts';
+import { projectRoot } from '../../harness/project-root.ts';
+import { HERE, installNodePackages, WORK } from '../languages/language.ts';
+import { linkClient } from '../stacks/recipes.ts';
 
 const FOLDER = join(WORK, 'sync-clients');
 const RECIPES = join(FOLDER, 'recipes');

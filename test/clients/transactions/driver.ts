@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import type { Library, LibraryCall } from '../library.js';
+import type { Library, LibraryCall } from '../library.ts';
 
 /** Who makes a call inside a transaction: its own client, a second client, or its client for independent work. */
 export type Caller = 'same' | 'other' | 'independent';

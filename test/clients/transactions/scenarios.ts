@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { scaled } from '../../harness/slowdown.js';
-import { pause } from '../../harness/until.js';
-import type { LibraryCall } from '../library.js';
-import { play, type ScriptedTransaction } from './driver.js';
+import { scaled } from '../../harness/slowdown.ts';
+import { pause } from '../../harness/until.ts';
+import type { LibraryCall } from '../library.ts';
+import { play, type ScriptedTransaction } from './driver.ts';
 
 /** A scenario can tell that readers are held only if it asks within this time. */
 export const WRITE_TIMEOUT_MS = scaled(4_000, { timerMs: 3_000 });

@@ -1,8 +1,8 @@
 import { cpSync, readFileSync, writeFileSync } from 'node:fs';
 import { basename, delimiter, join, relative } from 'node:path';
-import { type Command, run } from '../../harness/processes/run.js';
-import { projectRoot } from '../../harness/project-root.js';
-import { editedPrograms, withUpgradeSteps } from '../breaks.js';
+import { type Command, run } from '../../harness/processes/run.ts';
+import { projectRoot } from '../../harness/project-root.ts';
+import { editedPrograms, withUpgradeSteps } from '../breaks.ts';
 
 const PROGRAMS = join(projectRoot, 'test', 'compat', 'programs');
 /** The version that an application had installed at the time of release 0.4.0. */

@@ -1,10 +1,10 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { request } from 'node:https';
 import { join } from 'node:path';
-import { NodeProcess, PROGRAM } from '../../harness/cluster/node-process.js';
-import { freeBasePort, freePorts } from '../../harness/ports.js';
-import { projectRoot } from '../../harness/project-root.js';
-import { Seqctl } from '../../harness/releases/seqctl.js';
+import { NodeProcess, PROGRAM } from '../../harness/cluster/node-process.ts';
+import { freeBasePort, freePorts } from '../../harness/ports.ts';
+import { projectRoot } from '../../harness/project-root.ts';
+import { Seqctl } from '../../harness/releases/seqctl.ts';
 
 const HOST = '127.0.0.1';
 /** From a store's port for clients to its port for other stores, as the released `init` lays them out. */

@@ -1,5 +1,5 @@
 import { stringify } from 'yaml';
-import type { ConfigKey } from '../../../src/config/keys.js';
+import type { ConfigKey } from '../../../src/config/keys.ts';
 
 /** Below everything that a value may be at its least: an election of 3ms lets a lease be 50ms. */
 const STORE = {

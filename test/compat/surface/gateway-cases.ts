@@ -1,15 +1,15 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import * as thisClient from '../../../src/client/client.js';
-import { figure } from '../../harness/figure.js';
-import { ReplyError } from '../../harness/interfaces/resp.js';
-import { clientOf, type Released } from '../../harness/releases/released.js';
-import { expectSeq } from '../../harness/expect-seq.js';
-import { addressOf, type Cluster, type Port } from './cluster.js';
-import { callEveryMethod, seqServiceOf } from './grpc-calls.js';
-import { COMMANDS, connectRedis, converse, REFUSED } from './redis-commands.js';
-import { checkSubscription } from './subscriptions.js';
+import * as thisClient from '../../../src/client/client.ts';
+import { figure } from '../../harness/figure.ts';
+import { ReplyError } from '../../harness/interfaces/resp.ts';
+import { clientOf, type Released } from '../../harness/releases/released.ts';
+import { expectSeq } from '../../harness/expect-seq.ts';
+import { addressOf, type Cluster, type Port } from './cluster.ts';
+import { callEveryMethod, seqServiceOf } from './grpc-calls.ts';
+import { COMMANDS, connectRedis, converse, REFUSED } from './redis-commands.ts';
+import { checkSubscription } from './subscriptions.ts';
 
 const STABLE_LIMIT_MS = 30_000;
 /** By its own time, a writer that reports this is late. Only an owner that knows the reservation says otherwise. */

@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import { Client, credentials } from '@grpc/grpc-js';
 import protobuf from 'protobufjs';
-import type { Port } from './cluster.js';
+import type { Port } from './cluster.ts';
 
 const CALL_LIMIT_MS = 40_000;
 const STABLE_WAIT_MS = 30_000;

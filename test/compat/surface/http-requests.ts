@@ -1,5 +1,5 @@
-import type { JsonSchema } from '../../../src/gateway/http/fields.js';
-import type { Question } from './cluster.js';
+import type { JsonSchema } from '../../../src/gateway/http/fields.ts';
+import type { Question } from './cluster.ts';
 
 interface Parameter {
   readonly name: string;

@@ -1,6 +1,6 @@
 import { connect } from 'node:tls';
-import { ReplyError, RespClient, type Value } from '../../harness/interfaces/resp.js';
-import type { Port } from './cluster.js';
+import { ReplyError, RespClient, type Value } from '../../harness/interfaces/resp.ts';
+import type { Port } from './cluster.ts';
 
 /**
  * One conversation, in this order. `$key` and `$uid` are counters that take plain numbers, `$inbox`, `$chat` and

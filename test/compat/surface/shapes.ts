@@ -1,4 +1,4 @@
-import type { Shape } from '../../harness/interfaces/json-shapes.js';
+import type { Shape } from '../../harness/interfaces/json-shapes.ts';
 
 /** What a reader of the JSON finds no longer, or of another type, each with its place. Pure. */
 export function lostFields(before: Shape, now: Shape | undefined, place: string): string[] {

@@ -1,9 +1,9 @@
 import { inspect } from 'node:util';
 import { expect } from 'chai';
-import { encode, type Value } from '../../harness/interfaces/resp.js';
-import { until } from '../../harness/until.js';
-import type { Port } from './cluster.js';
-import { connectRedis } from './redis-commands.js';
+import { encode, type Value } from '../../harness/interfaces/resp.ts';
+import { until } from '../../harness/until.ts';
+import type { Port } from './cluster.ts';
+import { connectRedis } from './redis-commands.ts';
 
 const MESSAGE_LIMIT_MS = 30_000;
 

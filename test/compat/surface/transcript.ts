@@ -1,7 +1,7 @@
 import { spawnSync } from 'node:child_process';
 import { cpSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { projectRoot } from '../../harness/project-root.js';
+import { projectRoot } from '../../harness/project-root.ts';
 
 /**
  * Tests of the released transcript that hold what is promised: each command line with its exit code and its JSON. What

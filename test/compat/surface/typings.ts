@@ -1,6 +1,6 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { manifestOf } from './client-package.js';
+import { manifestOf } from './client-package.ts';
 
 /**
  * The declarations behind `seqsvr/client` and `seqsvr/testing`, or behind `seqsvr-client`, in the package at `root`.

@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { expect } from 'chai';
-import { NEWEST_RELEASE } from '../../harness/releases/released.js';
-import { BREAKS, CHECKS, expectOnlyIntended } from '../breaks.js';
+import { NEWEST_RELEASE } from '../../harness/releases/released.ts';
+import { BREAKS, CHECKS, expectOnlyIntended } from '../breaks.ts';
 
 describe('the list of intended breaks', () => {
   it('names an upgrade step of the unreleased version for each break', () => {

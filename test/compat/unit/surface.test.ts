@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { lostSince, readHelp } from '../surface/help-page.js';
-import { lostFields } from '../surface/shapes.js';
+import { lostSince, readHelp } from '../surface/help-page.ts';
+import { lostFields } from '../surface/shapes.ts';
 
 const PAGE = `seqctl seq take <uid> [count]
 

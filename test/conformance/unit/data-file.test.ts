@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { parseDataFile, ScriptError } from '../data-file.js';
+import { parseDataFile, ScriptError } from '../data-file.ts';
 
 describe('parseDataFile', () => {
   it('splits a file into blocks, ignoring comments and blank lines between them', () => {

@@ -1,11 +1,11 @@
 import { expect } from 'chai';
-import { encodeConfChange } from '../../../src/raft/conf-change.js';
-import type { Ready } from '../../../src/raft/core.js';
-import { EMPTY_CONF_STATE, type Entry } from '../../../src/raft/types.js';
-import { confChangeContext, describeConfig, parseSteps } from '../conf-text.js';
-import { describeEntry, describeMessage, describeProgress, describeReady } from '../describe.js';
-import { goQuote } from '../go-quote.js';
-import { Output } from '../output.js';
+import { encodeConfChange } from '../../../src/raft/conf-change.ts';
+import type { Ready } from '../../../src/raft/core.ts';
+import { EMPTY_CONF_STATE, type Entry } from '../../../src/raft/types.ts';
+import { confChangeContext, describeConfig, parseSteps } from '../conf-text.ts';
+import { describeEntry, describeMessage, describeProgress, describeReady } from '../describe.ts';
+import { goQuote } from '../go-quote.ts';
+import { Output } from '../output.ts';
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const normal = (index: number, text: string): Entry => ({ index, term: 2, type: 'normal', data: bytes(text) });

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { type Block, parseDataFile } from '../data-file.js';
-import { quorumScript } from '../quorum-script.js';
+import { type Block, parseDataFile } from '../data-file.ts';
+import { quorumScript } from '../quorum-script.ts';
 
 describe('the quorum commands', () => {
   const run = (directive: string): string => quorumScript()(parseDataFile(`${directive}\n----\n`)[0] as Block);

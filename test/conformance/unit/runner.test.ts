@@ -2,12 +2,12 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'n
 import { tmpdir } from 'node:os';
 import { join, relative } from 'node:path';
 import { expect } from 'chai';
-import { skip } from '../../harness/skip.js';
-import { findUpstream, notFetched } from '../../harness/upstream.js';
-import { dataFilesBelow, runConformance, SCENARIO_FOLDER } from '../conformance.js';
-import { firstDifference } from '../compare.js';
-import { runFile, runText } from '../run-file.js';
-import { projectRoot } from '../../harness/project-root.js';
+import { skip } from '../../harness/skip.ts';
+import { findUpstream, notFetched } from '../../harness/upstream.ts';
+import { dataFilesBelow, runConformance, SCENARIO_FOLDER } from '../conformance.ts';
+import { firstDifference } from '../compare.ts';
+import { runFile, runText } from '../run-file.ts';
+import { projectRoot } from '../../harness/project-root.ts';
 
 const SCENARIOS = join(projectRoot, SCENARIO_FOLDER);
 

@@ -1,23 +1,23 @@
-import { ActiveAlarms } from '../../../src/model/alarms.js';
+import { ActiveAlarms } from '../../../src/model/alarms.ts';
 import {
   applyChange,
   type ConfChange,
   encodeConfChange,
   type Tracked,
   trackedFrom,
-} from '../../../src/raft/conf-change.js';
-import type { RaftCore } from '../../../src/raft/core.js';
-import type { Progress } from '../../../src/raft/progress.js';
-import { EMPTY_CONF_STATE } from '../../../src/raft/types.js';
-import { type AdministeredNode, storeAdminService, storeStatus } from '../../../src/store/api/admin-service.js';
-import { GroupAdmin, type GroupPort } from '../../../src/store/membership.js';
-import type { ApplyResult } from '../../../src/store/state/state-machine.js';
-import { type Method, randomCall } from '../calls.js';
-import { packFrames } from '../frames.js';
-import type { StageNode } from '../stage-node.js';
-import { mustHold, type Target } from '../target.js';
-import { STORE_WORDS } from '../words.js';
-import { feedCalls } from './service-calls.js';
+} from '../../../src/raft/conf-change.ts';
+import type { RaftCore } from '../../../src/raft/core.ts';
+import type { Progress } from '../../../src/raft/progress.ts';
+import { EMPTY_CONF_STATE } from '../../../src/raft/types.ts';
+import { type AdministeredNode, storeAdminService, storeStatus } from '../../../src/store/api/admin-service.ts';
+import { GroupAdmin, type GroupPort } from '../../../src/store/membership.ts';
+import type { ApplyResult } from '../../../src/store/state/state-machine.ts';
+import { type Method, randomCall } from '../calls.ts';
+import { packFrames } from '../frames.ts';
+import type { StageNode } from '../stage-node.ts';
+import { mustHold, type Target } from '../target.ts';
+import { STORE_WORDS } from '../words.ts';
+import { feedCalls } from './service-calls.ts';
 
 const NAMES = [
   'getStatus',

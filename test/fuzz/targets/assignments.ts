@@ -1,17 +1,17 @@
-import { AllocNode } from '../../../src/alloc/node.js';
-import { SeqError } from '../../../src/base/errors.js';
-import { parseAllocId, type Slot, toSectionId } from '../../../src/model/ids.js';
-import { leaseTermsFromWire } from '../../../src/rpc/codec/model.js';
-import * as wire from '../../../src/rpc/gen/seqsvr/v1/store.js';
-import { AssignmentCache } from '../../../src/store/client/assignment-cache.js';
-import { type Assignment, outcomesFromWire, registrationFromWire } from '../../../src/store/client/types.js';
-import { assignmentToWire } from '../../harness/fixtures/assignment.js';
-import { FakeStore } from '../../harness/fixtures/fake-store.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
-import { type Frame, packFrames, unpackFrames } from '../frames.js';
-import { randomMessage, typeOf, type Words } from '../messages.js';
-import { mustHold, type Outcome, outcomeOf, type Target } from '../target.js';
+import { AllocNode } from '../../../src/alloc/node.ts';
+import { SeqError } from '../../../src/base/errors.ts';
+import { parseAllocId, type Slot, toSectionId } from '../../../src/model/ids.ts';
+import { leaseTermsFromWire } from '../../../src/rpc/codec/model.ts';
+import * as wire from '../../../src/rpc/gen/seqsvr/v1/store.ts';
+import { AssignmentCache } from '../../../src/store/client/assignment-cache.ts';
+import { type Assignment, outcomesFromWire, registrationFromWire } from '../../../src/store/client/types.ts';
+import { assignmentToWire } from '../../harness/fixtures/assignment.ts';
+import { FakeStore } from '../../harness/fixtures/fake-store.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { type Frame, packFrames, unpackFrames } from '../frames.ts';
+import { randomMessage, typeOf, type Words } from '../messages.ts';
+import { mustHold, type Outcome, outcomeOf, type Target } from '../target.ts';
 
 /** Frame kinds: which answer of a StoreSvr it is, and what becomes of it. */
 const KINDS: readonly { readonly name: string; readonly take: (node: AllocNode, payload: Uint8Array) => unknown }[] = [

@@ -1,13 +1,13 @@
-import { parseDurationMs } from '../../../src/base/duration.js';
-import { messageOf } from '../../../src/base/errors.js';
-import { parseConnection, parseCounterArgs, parseFormat, parseInteger } from '../../../src/cli/connect/connection.js';
-import { chooseCommand } from '../../../src/cli/program.js';
-import { parsePpm } from '../../../src/config/fields.js';
-import { splitAddress } from '../../../src/model/address.js';
-import { parseUid } from '../../../src/model/ids.js';
-import type { SeededRandom } from '../../harness/seeded-random.js';
-import { mustHold, type Outcome, outcomeOf, refusalOf, type Target } from '../target.js';
-import { COMMANDS } from '../../harness/interfaces/commands.js';
+import { parseDurationMs } from '../../../src/base/duration.ts';
+import { messageOf } from '../../../src/base/errors.ts';
+import { parseConnection, parseCounterArgs, parseFormat, parseInteger } from '../../../src/cli/connect/connection.ts';
+import { chooseCommand } from '../../../src/cli/program.ts';
+import { parsePpm } from '../../../src/config/fields.ts';
+import { splitAddress } from '../../../src/model/address.ts';
+import { parseUid } from '../../../src/model/ids.ts';
+import type { SeededRandom } from '../../harness/seeded-random.ts';
+import { mustHold, type Outcome, outcomeOf, refusalOf, type Target } from '../target.ts';
+import { COMMANDS } from '../../harness/interfaces/commands.ts';
 
 const FLAGS = [
   '--endpoints',

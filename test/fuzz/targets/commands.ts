@@ -1,17 +1,17 @@
-import { NEWEST_LEVEL } from '../../../src/model/cluster-level.js';
-import { type ConfChange, decodeConfChange, encodeConfChange } from '../../../src/raft/conf-change.js';
-import type { Entry } from '../../../src/raft/types.js';
-import { encodeCommand } from '../../../src/store/state/command-codec.js';
-import type { Command } from '../../../src/store/state/command.js';
-import { confChangeOf, type MembershipChange } from '../../../src/store/state/membership-change.js';
-import type { SeededRandom } from '../../harness/seeded-random.js';
-import { INIT, run, TestReplica } from '../../harness/fixtures/store.js';
-import { randomCommand } from '../../harness/fixtures/random-command.js';
-import { type Frame, packFrames, unpackFrames } from '../frames.js';
-import { randomMessage, typeOf } from '../messages.js';
-import { refusalOf, type Target } from '../target.js';
-import { ReplicaWatch } from '../watch-replica.js';
-import { STORE_WORDS } from '../words.js';
+import { NEWEST_LEVEL } from '../../../src/model/cluster-level.ts';
+import { type ConfChange, decodeConfChange, encodeConfChange } from '../../../src/raft/conf-change.ts';
+import type { Entry } from '../../../src/raft/types.ts';
+import { encodeCommand } from '../../../src/store/state/command-codec.ts';
+import type { Command } from '../../../src/store/state/command.ts';
+import { confChangeOf, type MembershipChange } from '../../../src/store/state/membership-change.ts';
+import type { SeededRandom } from '../../harness/seeded-random.ts';
+import { INIT, run, TestReplica } from '../../harness/fixtures/store.ts';
+import { randomCommand } from '../../harness/fixtures/random-command.ts';
+import { type Frame, packFrames, unpackFrames } from '../frames.ts';
+import { randomMessage, typeOf } from '../messages.ts';
+import { refusalOf, type Target } from '../target.ts';
+import { ReplicaWatch } from '../watch-replica.ts';
+import { STORE_WORDS } from '../words.ts';
 
 /** Frame kinds: the low bit says what the payload is, the rest is the term of the entry less 1. */
 const [COMMAND, CONF_CHANGE] = [0, 1];

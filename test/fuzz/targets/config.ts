@@ -1,10 +1,10 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { formatDuration, parseDurationMs } from '../../../src/base/duration.js';
-import { type NodeConfig, parseConfig } from '../../../src/config/config.js';
-import { projectRoot } from '../../harness/project-root.js';
-import type { SeededRandom } from '../../harness/seeded-random.js';
-import { mustHold, outcomeOf, type Target } from '../target.js';
+import { formatDuration, parseDurationMs } from '../../../src/base/duration.ts';
+import { type NodeConfig, parseConfig } from '../../../src/config/config.ts';
+import { projectRoot } from '../../harness/project-root.ts';
+import type { SeededRandom } from '../../harness/seeded-random.ts';
+import { mustHold, outcomeOf, type Target } from '../target.ts';
 
 const SAMPLES = ['store.yaml', 'alloc.yaml'].map((name) =>
   readFileSync(join(projectRoot, 'deploy', 'config', name), 'utf8'),

@@ -1,10 +1,10 @@
-import { consoleService, GatewayList } from '../../../src/console/gateways.js';
-import { GatewayStatus } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
-import { type Method, randomCall } from '../calls.js';
-import { packFrames } from '../frames.js';
-import { mustHold, type Target } from '../target.js';
-import { STORE_WORDS } from '../words.js';
-import { feedCalls } from './service-calls.js';
+import { consoleService, GatewayList } from '../../../src/console/gateways.ts';
+import { GatewayStatus } from '../../../src/rpc/gen/seqsvr/v1/admin.ts';
+import { type Method, randomCall } from '../calls.ts';
+import { packFrames } from '../frames.ts';
+import { mustHold, type Target } from '../target.ts';
+import { STORE_WORDS } from '../words.ts';
+import { feedCalls } from './service-calls.ts';
 
 const METHODS: readonly Method[] = [{ service: 'ConsoleService', method: 'checkIn' }];
 const WORDS = { ...STORE_WORDS, name: ['gateway-1', 'gateway-2'], servedCount: [0, 1_000], refusedCount: [0, 7] };

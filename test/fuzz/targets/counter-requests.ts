@@ -1,16 +1,16 @@
 import { isUtf8 } from 'node:buffer';
-import { OP_KIND, type OpsFrame, type OpsReply, RESULT_KIND } from '../../../src/rpc/codec/exchange.js';
-import { makeKeySlots } from '../../../src/model/keys.js';
-import type * as wire from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { Handlers, type Service } from '../../../src/rpc/server/service.js';
-import { ExchangeFixture, FakeStream } from '../../harness/fixtures/exchange.js';
-import { encodeReference } from '../../harness/fixtures/plain-rpc.js';
-import type { SeededRandom } from '../../harness/seeded-random.js';
-import { Call, methodOf, noBugs } from '../calls.js';
-import { type Frame, packFrames, unpackFrames } from '../frames.js';
-import { randomMessage, requestTypeOf, typeOf } from '../messages.js';
-import { settled } from '../settled.js';
-import { mustHold, type Outcome, type Target } from '../target.js';
+import { OP_KIND, type OpsFrame, type OpsReply, RESULT_KIND } from '../../../src/rpc/codec/exchange.ts';
+import { makeKeySlots } from '../../../src/model/keys.ts';
+import type * as wire from '../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import { Handlers, type Service } from '../../../src/rpc/server/service.ts';
+import { ExchangeFixture, FakeStream } from '../../harness/fixtures/exchange.ts';
+import { encodeReference } from '../../harness/fixtures/plain-rpc.ts';
+import type { SeededRandom } from '../../harness/seeded-random.ts';
+import { Call, methodOf, noBugs } from '../calls.ts';
+import { type Frame, packFrames, unpackFrames } from '../frames.ts';
+import { randomMessage, requestTypeOf, typeOf } from '../messages.ts';
+import { settled } from '../settled.ts';
+import { mustHold, type Outcome, type Target } from '../target.ts';
 
 const METHODS = [
   'exchange',

@@ -1,14 +1,14 @@
 import { createHash } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { type SealedCounters, sealedFrom, SectionCounters } from '../../../src/alloc/counters/counters.js';
-import { CountersFile } from '../../../src/alloc/handoff/counters-file.js';
-import { parseAllocId, toEpoch, toSectionId } from '../../../src/model/ids.js';
-import { digestToWire } from '../../../src/rpc/codec/model.js';
-import { PullResponse } from '../../../src/rpc/gen/seqsvr/v1/handoff.js';
-import { scratch } from '../scratch.js';
-import { mustHold, type Target } from '../target.js';
-import { countersOf } from './handoff.js';
+import { type SealedCounters, sealedFrom, SectionCounters } from '../../../src/alloc/counters/counters.ts';
+import { CountersFile } from '../../../src/alloc/handoff/counters-file.ts';
+import { parseAllocId, toEpoch, toSectionId } from '../../../src/model/ids.ts';
+import { digestToWire } from '../../../src/rpc/codec/model.ts';
+import { PullResponse } from '../../../src/rpc/gen/seqsvr/v1/handoff.ts';
+import { scratch } from '../scratch.ts';
+import { mustHold, type Target } from '../target.ts';
+import { countersOf } from './handoff.ts';
 
 const CLUSTER = 'c'.repeat(32);
 const OWNER = parseAllocId('a');

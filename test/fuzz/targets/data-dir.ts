@@ -1,10 +1,10 @@
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { findIdentity, openDataDir, readQuarantine } from '../../../src/store/storage/data-dir.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
-import { packFrames, unpackFrames } from '../frames.js';
-import { scratch } from '../scratch.js';
-import { mustHold, refusalOf, type Target } from '../target.js';
+import { findIdentity, openDataDir, readQuarantine } from '../../../src/store/storage/data-dir.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
+import { packFrames, unpackFrames } from '../frames.ts';
+import { scratch } from '../scratch.ts';
+import { mustHold, refusalOf, type Target } from '../target.ts';
 
 const CLUSTER = 'c'.repeat(32);
 const [IDENTITY, QUARANTINE] = [0, 1];

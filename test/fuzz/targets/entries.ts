@@ -1,8 +1,8 @@
-import { encodeConfChange } from '../../../src/raft/conf-change.js';
-import type { Entry } from '../../../src/raft/types.js';
-import type { SeededRandom } from '../../harness/seeded-random.js';
-import { changeOf } from '../../harness/fixtures/raft-node.js';
-import { noise } from '../mutate.js';
+import { encodeConfChange } from '../../../src/raft/conf-change.ts';
+import type { Entry } from '../../../src/raft/types.ts';
+import type { SeededRandom } from '../../harness/seeded-random.ts';
+import { changeOf } from '../../harness/fixtures/raft-node.ts';
+import { noise } from '../mutate.ts';
 
 /** One to five neighbouring entries as a log could have them. */
 export function entriesOf(random: SeededRandom): Entry[] {

@@ -1,9 +1,9 @@
-import { checkHistory } from '../../../src/verify/check-history.js';
-import { operationToLine, showViolations } from '../../../src/verify/history.js';
-import { timelineHtml } from '../../../src/verify/timeline.js';
-import { forKey, playedHistory, randomHistory } from '../../harness/history/histories.js';
-import { parseHistory } from '../../harness/history/history.js';
-import { mustHold, outcomeOf, type Target } from '../target.js';
+import { checkHistory } from '../../../src/verify/check-history.ts';
+import { operationToLine, showViolations } from '../../../src/verify/history.ts';
+import { timelineHtml } from '../../../src/verify/timeline.ts';
+import { forKey, playedHistory, randomHistory } from '../../harness/history/histories.ts';
+import { parseHistory } from '../../harness/history/history.ts';
+import { mustHold, outcomeOf, type Target } from '../target.ts';
 
 const WORDS = [
   '"type":"unknown"',

@@ -1,11 +1,11 @@
-import { ENDPOINTS } from '../../../src/gateway/http/endpoints.js';
-import { GATEWAY_LIMITS } from '../../../src/gateway/http/limits.js';
-import { parseBody, readHead, matchEndpoint } from '../../../src/gateway/http/request.js';
-import { HttpError } from '../../../src/gateway/http/response.js';
-import { SEQ_MAX, toEpoch, UID_MAX } from '../../../src/model/ids.js';
-import type { Operation } from '../../../src/model/operation.js';
-import { fakeBackend } from '../../harness/fixtures/backend.js';
-import { mustHold, type Outcome, refusalOf, type Target } from '../target.js';
+import { ENDPOINTS } from '../../../src/gateway/http/endpoints.ts';
+import { GATEWAY_LIMITS } from '../../../src/gateway/http/limits.ts';
+import { parseBody, readHead, matchEndpoint } from '../../../src/gateway/http/request.ts';
+import { HttpError } from '../../../src/gateway/http/response.ts';
+import { SEQ_MAX, toEpoch, UID_MAX } from '../../../src/model/ids.ts';
+import type { Operation } from '../../../src/model/operation.ts';
+import { fakeBackend } from '../../harness/fixtures/backend.ts';
+import { mustHold, type Outcome, refusalOf, type Target } from '../target.ts';
 
 const PATHS = [
   '/v1/uids/42:next',

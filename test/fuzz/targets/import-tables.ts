@@ -1,7 +1,7 @@
-import { type KeyOrigin, pairsOf } from '../../../src/cli/import/tables.js';
-import { SEQ_MAX, UID_MAX } from '../../../src/model/ids.js';
-import type { SeededRandom } from '../../harness/seeded-random.js';
-import { mustHold, type Outcome, refusalOf, type Target } from '../target.js';
+import { type KeyOrigin, pairsOf } from '../../../src/cli/import/tables.ts';
+import { SEQ_MAX, UID_MAX } from '../../../src/model/ids.ts';
+import type { SeededRandom } from '../../harness/seeded-random.ts';
+import { mustHold, type Outcome, refusalOf, type Target } from '../target.ts';
 
 const HEADERS = [
   'uid,seq',

@@ -7,10 +7,10 @@ import {
   encodeHardState,
   encodeStart,
   logKey,
-} from '../../../src/store/storage/layout.js';
-import type { SeededRandom } from '../../harness/seeded-random.js';
-import { noise } from '../mutate.js';
-import { mustHold, outcomeOf, type Target } from '../target.js';
+} from '../../../src/store/storage/layout.ts';
+import type { SeededRandom } from '../../harness/seeded-random.ts';
+import { noise } from '../mutate.ts';
+import { mustHold, outcomeOf, type Target } from '../target.ts';
 
 /** Where the log begins, hard state, applied index: every record is read as each of the three. */
 const KINDS: readonly ((bytes: Uint8Array) => Uint8Array)[] = [

@@ -1,8 +1,8 @@
 import { createHash } from 'node:crypto';
 import { crc32 } from 'node:zlib';
-import { CHAIN_START, decodeChunk, encodeChunk } from '../../../src/store/storage/log-chunk.js';
-import { mustHold, outcomeOf, type Target } from '../target.js';
-import { entriesOf } from './entries.js';
+import { CHAIN_START, decodeChunk, encodeChunk } from '../../../src/store/storage/log-chunk.ts';
+import { mustHold, outcomeOf, type Target } from '../target.ts';
+import { entriesOf } from './entries.ts';
 
 const TAIL_BYTES = 20;
 

@@ -1,9 +1,9 @@
 import { crc32 } from 'node:zlib';
-import type { Disk, DiskFile } from '../../../src/store/storage/database.js';
-import { Marker } from '../../../src/store/storage/marker.js';
-import type { SeededRandom } from '../../harness/seeded-random.js';
-import { noise } from '../mutate.js';
-import { mustHold, refusalOf, type Target } from '../target.js';
+import type { Disk, DiskFile } from '../../../src/store/storage/database.ts';
+import { Marker } from '../../../src/store/storage/marker.ts';
+import type { SeededRandom } from '../../harness/seeded-random.ts';
+import { noise } from '../mutate.ts';
+import { mustHold, refusalOf, type Target } from '../target.ts';
 
 const SLOT_BYTES = 512;
 const CRC_AT = 42;

@@ -1,15 +1,15 @@
 import { inspect } from 'node:util';
-import { FRAMES_PENDING_MAX } from '../../../src/alloc/api/exchange-stream.js';
-import { unreachable } from '../../../src/base/assert.js';
-import { locate } from '../../../src/model/geometry.js';
-import { parseUid } from '../../../src/model/ids.js';
-import type { OpsFrame, OpsReply } from '../../../src/rpc/codec/exchange.js';
-import { ExchangeFixture, FakeStream, frameOf, type FrameOptions, type Op } from '../../harness/fixtures/exchange.js';
-import type { SeededRandom } from '../../harness/seeded-random.js';
-import { type Frame, packFrames, unpackFrames } from '../frames.js';
-import { randomMessage, typeOf } from '../messages.js';
-import { settled } from '../settled.js';
-import { Broken, mustHold, type Outcome, type Target } from '../target.js';
+import { FRAMES_PENDING_MAX } from '../../../src/alloc/api/exchange-stream.ts';
+import { unreachable } from '../../../src/base/assert.ts';
+import { locate } from '../../../src/model/geometry.ts';
+import { parseUid } from '../../../src/model/ids.ts';
+import type { OpsFrame, OpsReply } from '../../../src/rpc/codec/exchange.ts';
+import { ExchangeFixture, FakeStream, frameOf, type FrameOptions, type Op } from '../../harness/fixtures/exchange.ts';
+import type { SeededRandom } from '../../harness/seeded-random.ts';
+import { type Frame, packFrames, unpackFrames } from '../frames.ts';
+import { randomMessage, typeOf } from '../messages.ts';
+import { settled } from '../settled.ts';
+import { Broken, mustHold, type Outcome, type Target } from '../target.ts';
 
 const UIDS = [5n, 6n, 5n, 999n, 1_000n, 1_500n, 2_500n, 3_999n, 4_000n, 2n ** 64n - 1n];
 const COUNTS = [1, 0, 2, 10, 150, 1_000, 1_000_000, 1_000_001, 2 ** 32 - 1];

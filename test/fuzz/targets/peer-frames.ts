@@ -1,14 +1,14 @@
 import { createHash } from 'node:crypto';
 import { EventEmitter } from 'node:events';
 import { crc32 } from 'node:zlib';
-import type { Message } from '../../../src/raft/message.js';
-import { deliverRequest, offerToWire, type peerMethods, snapshotRequest } from '../../../src/rpc/codec/peer.js';
-import { Lane } from '../../../src/rpc/gen/seqsvr/v1/raft.js';
-import { Handlers } from '../../../src/rpc/server/service.js';
-import { PeerTransport } from '../../../src/store/peer/transport.js';
-import { EMPTY_DIGEST, encodeApplied, encodeHardState } from '../../../src/store/storage/layout.js';
-import { CHAIN_START, encodeChunk } from '../../../src/store/storage/log-chunk.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
+import type { Message } from '../../../src/raft/message.ts';
+import { deliverRequest, offerToWire, type peerMethods, snapshotRequest } from '../../../src/rpc/codec/peer.ts';
+import { Lane } from '../../../src/rpc/gen/seqsvr/v1/raft.ts';
+import { Handlers } from '../../../src/rpc/server/service.ts';
+import { PeerTransport } from '../../../src/store/peer/transport.ts';
+import { EMPTY_DIGEST, encodeApplied, encodeHardState } from '../../../src/store/storage/layout.ts';
+import { CHAIN_START, encodeChunk } from '../../../src/store/storage/log-chunk.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
 import {
   append,
   bytesOf,
@@ -19,13 +19,13 @@ import {
   messagesFrame,
   snapshotOf,
   uuidOf,
-} from '../../harness/fixtures/peer.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
-import { noBugs } from '../calls.js';
-import { type Frame, packFrames, unpackFrames } from '../frames.js';
-import { mustHold, type Outcome, type Target } from '../target.js';
-import { entriesOf } from './entries.js';
-import { raftWords } from './raft-messages.js';
+} from '../../harness/fixtures/peer.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { noBugs } from '../calls.ts';
+import { type Frame, packFrames, unpackFrames } from '../frames.ts';
+import { mustHold, type Outcome, type Target } from '../target.ts';
+import { entriesOf } from './entries.ts';
+import { raftWords } from './raft-messages.ts';
 
 /**
  * Frame kinds: on which stream the bytes come. Each stream but the first of a method is a newer one of the same node.

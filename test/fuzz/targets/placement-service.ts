@@ -1,15 +1,15 @@
-import { SeqError } from '../../../src/base/errors.js';
-import { toSectionId } from '../../../src/model/ids.js';
-import { placementService } from '../../../src/store/api/placement-service.js';
-import { RouteHistory } from '../../../src/store/api/route-history.js';
-import type { PlacementPort } from '../../../src/store/arbiter-port.js';
-import type { StoreNode } from '../../../src/store/node.js';
-import { type Method, randomCall } from '../calls.js';
-import { packFrames } from '../frames.js';
-import type { StageNode } from '../stage-node.js';
-import type { Target } from '../target.js';
-import { STORE_WORDS } from '../words.js';
-import { feedCalls } from './service-calls.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import { toSectionId } from '../../../src/model/ids.ts';
+import { placementService } from '../../../src/store/api/placement-service.ts';
+import { RouteHistory } from '../../../src/store/api/route-history.ts';
+import type { PlacementPort } from '../../../src/store/arbiter-port.ts';
+import type { StoreNode } from '../../../src/store/node.ts';
+import { type Method, randomCall } from '../calls.ts';
+import { packFrames } from '../frames.ts';
+import type { StageNode } from '../stage-node.ts';
+import type { Target } from '../target.ts';
+import { STORE_WORDS } from '../words.ts';
+import { feedCalls } from './service-calls.ts';
 
 const NAMES = [
   'getArbiter',

@@ -1,5 +1,5 @@
-import type { FramedMessage } from '../../../src/rpc/codec/raft.js';
-import type { SeededRandom } from '../../harness/seeded-random.js';
+import type { FramedMessage } from '../../../src/rpc/codec/raft.ts';
+import type { SeededRandom } from '../../harness/seeded-random.ts';
 
 /** A message of node 1 to node 2, of any type that needs no log to make sense. */
 export function raftWords(random: SeededRandom): FramedMessage {

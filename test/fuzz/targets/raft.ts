@@ -1,16 +1,16 @@
-import { InvariantError } from '../../../src/base/assert.js';
-import { SeqError } from '../../../src/base/errors.js';
-import { LogLostError } from '../../../src/raft/log.js';
-import type { Message } from '../../../src/raft/message.js';
-import { raftFromWire, raftToWire } from '../../../src/rpc/codec/raft.js';
-import { RaftMessage } from '../../../src/rpc/gen/seqsvr/v1/raft.js';
-import { Cluster } from '../../harness/fixtures/raft-cluster.js';
-import { SafetyChecker } from '../../harness/fixtures/raft-safety.js';
-import type { TestNode } from '../../harness/fixtures/raft-node.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
-import { noise } from '../mutate.js';
-import { Tape } from '../tape.js';
-import type { Outcome, Target } from '../target.js';
+import { InvariantError } from '../../../src/base/assert.ts';
+import { SeqError } from '../../../src/base/errors.ts';
+import { LogLostError } from '../../../src/raft/log.ts';
+import type { Message } from '../../../src/raft/message.ts';
+import { raftFromWire, raftToWire } from '../../../src/rpc/codec/raft.ts';
+import { RaftMessage } from '../../../src/rpc/gen/seqsvr/v1/raft.ts';
+import { Cluster } from '../../harness/fixtures/raft-cluster.ts';
+import { SafetyChecker } from '../../harness/fixtures/raft-safety.ts';
+import type { TestNode } from '../../harness/fixtures/raft-node.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
+import { noise } from '../mutate.ts';
+import { Tape } from '../tape.ts';
+import type { Outcome, Target } from '../target.ts';
 
 /** Messages under way; beyond it the oldest is lost. */
 const NET_MAX = 200;

@@ -1,20 +1,20 @@
 import type { Socket } from 'node:net';
 import { Duplex } from 'node:stream';
 import { isDeepStrictEqual } from 'node:util';
-import { unreachable } from '../../../src/base/assert.js';
-import { nextTurn, systemClock as clock } from '../../../src/base/clock.js';
-import { SeqError } from '../../../src/base/errors.js';
-import { FairQueue } from '../../../src/base/scheduler.js';
-import { Shares } from '../../../src/base/shares.js';
-import type { Backend } from '../../../src/gateway/backend.js';
-import { GatewayDrain } from '../../../src/gateway/drain.js';
-import { type ConnectionHost, RedisConnection } from '../../../src/gateway/redis/connection.js';
-import { REDIS_LIMITS } from '../../../src/gateway/redis/limits.js';
-import type { Operation } from '../../../src/model/operation.js';
-import { SEQ_MAX, toEpoch, UID_MAX } from '../../../src/model/ids.js';
-import { fakeBackend } from '../../harness/fixtures/backend.js';
-import { decode, encode, ReplyError, type Value } from '../../harness/interfaces/resp.js';
-import { mustHold, type Target } from '../target.js';
+import { unreachable } from '../../../src/base/assert.ts';
+import { nextTurn, systemClock as clock } from '../../../src/base/clock.ts';
+import { SeqError } from '../../../src/base/errors.ts';
+import { FairQueue } from '../../../src/base/scheduler.ts';
+import { Shares } from '../../../src/base/shares.ts';
+import type { Backend } from '../../../src/gateway/backend.ts';
+import { GatewayDrain } from '../../../src/gateway/drain.ts';
+import { type ConnectionHost, RedisConnection } from '../../../src/gateway/redis/connection.ts';
+import { REDIS_LIMITS } from '../../../src/gateway/redis/limits.ts';
+import type { Operation } from '../../../src/model/operation.ts';
+import { SEQ_MAX, toEpoch, UID_MAX } from '../../../src/model/ids.ts';
+import { fakeBackend } from '../../harness/fixtures/backend.ts';
+import { decode, encode, ReplyError, type Value } from '../../harness/interfaces/resp.ts';
+import { mustHold, type Target } from '../target.ts';
 
 const COMMANDS = [
   'INCR a',

@@ -1,8 +1,8 @@
-import { AllocService } from '../../../src/alloc/api/service.js';
-import { AllocNode } from '../../../src/alloc/node.js';
-import { ActiveAlarms } from '../../../src/model/alarms.js';
-import { locate } from '../../../src/model/geometry.js';
-import { parseAllocId, parseUid } from '../../../src/model/ids.js';
+import { AllocService } from '../../../src/alloc/api/service.ts';
+import { AllocNode } from '../../../src/alloc/node.ts';
+import { ActiveAlarms } from '../../../src/model/alarms.ts';
+import { locate } from '../../../src/model/geometry.ts';
+import { parseAllocId, parseUid } from '../../../src/model/ids.ts';
 import type {
   AdvanceResponse,
   CurrentResponse,
@@ -10,17 +10,17 @@ import type {
   NextManyResponse,
   NextRequest,
   NextResponse,
-} from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { Handlers } from '../../../src/rpc/server/service.js';
-import { CallSampler } from '../../../src/service/call-sampler.js';
-import { FakeStore } from '../../harness/fixtures/fake-store.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
-import { Call, type Method, noBugs, randomCall } from '../calls.js';
-import { packFrames, unpackFrames } from '../frames.js';
-import type { Words } from '../messages.js';
-import { settled } from '../settled.js';
-import { mustHold, type Target } from '../target.js';
+} from '../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import { Handlers } from '../../../src/rpc/server/service.ts';
+import { CallSampler } from '../../../src/service/call-sampler.ts';
+import { FakeStore } from '../../harness/fixtures/fake-store.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { Call, type Method, noBugs, randomCall } from '../calls.ts';
+import { packFrames, unpackFrames } from '../frames.ts';
+import type { Words } from '../messages.ts';
+import { settled } from '../settled.ts';
+import { mustHold, type Target } from '../target.ts';
 
 const SEQ = ['next', 'next', 'nextMany', 'current', 'advance'].map((method) => ({ service: 'SeqService', method }));
 const METHODS: readonly Method[] = [

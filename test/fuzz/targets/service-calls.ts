@@ -1,10 +1,10 @@
-import { Handlers, type Service } from '../../../src/rpc/server/service.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
-import { Call, type Method, noBugs } from '../calls.js';
-import { unpackFrames } from '../frames.js';
-import { settled } from '../settled.js';
-import { StageNode } from '../stage-node.js';
-import type { Fed } from '../target.js';
+import { Handlers, type Service } from '../../../src/rpc/server/service.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { Call, type Method, noBugs } from '../calls.ts';
+import { unpackFrames } from '../frames.ts';
+import { settled } from '../settled.ts';
+import { StageNode } from '../stage-node.ts';
+import type { Fed } from '../target.ts';
 
 /** How long each call has, in ms of the stage's clock. */
 const CALL_MS = 1_000;

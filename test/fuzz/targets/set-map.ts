@@ -1,11 +1,11 @@
-import { parseUid } from '../../../src/model/ids.js';
-import { checkSetChange, NO_SETS, type SetMap, setOf } from '../../../src/model/sets.js';
-import { setMapFromWire, setMapToWire } from '../../../src/rpc/codec/model.js';
-import * as common from '../../../src/rpc/gen/seqsvr/v1/common.js';
-import type { SeededRandom } from '../../harness/seeded-random.js';
-import { packFrames, unpackFrames } from '../frames.js';
-import { mustHold, outcomeOf, type Target } from '../target.js';
-import { bigints } from '../watch-replica.js';
+import { parseUid } from '../../../src/model/ids.ts';
+import { checkSetChange, NO_SETS, type SetMap, setOf } from '../../../src/model/sets.ts';
+import { setMapFromWire, setMapToWire } from '../../../src/rpc/codec/model.ts';
+import * as common from '../../../src/rpc/gen/seqsvr/v1/common.ts';
+import type { SeededRandom } from '../../harness/seeded-random.ts';
+import { packFrames, unpackFrames } from '../frames.ts';
+import { mustHold, outcomeOf, type Target } from '../target.ts';
+import { bigints } from '../watch-replica.ts';
 
 /** Maps in the order in which nodes tell them: each is checked against the one before that was taken. */
 export const setMap: Target = {

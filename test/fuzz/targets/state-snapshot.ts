@@ -1,17 +1,17 @@
-import { messageOf } from '../../../src/base/errors.js';
-import { UnknownLevelError } from '../../../src/model/cluster-level.js';
-import { tableFromWire, tableToWire } from '../../../src/rpc/codec/model.js';
-import { StateSnapshot } from '../../../src/rpc/gen/seqsvr/v1/log.js';
-import { recoverState } from '../../../src/store/snapshot/restart-state.js';
-import { memberFromWire } from '../../../src/store/state/command-codec.js';
-import { stateFrom } from '../../../src/store/state/records.js';
-import { Replica } from '../../../src/store/state/replica.js';
-import { CorruptionError } from '../../../src/store/storage/errors.js';
-import type { SeededRandom } from '../../harness/seeded-random.js';
-import { INIT, run, TestReplica } from '../../harness/fixtures/store.js';
-import { randomCommand } from '../../harness/fixtures/random-command.js';
-import { mustHold, type Outcome, outcomeOf, type Target } from '../target.js';
-import { hasSameRecords, isSameState } from '../watch-replica.js';
+import { messageOf } from '../../../src/base/errors.ts';
+import { UnknownLevelError } from '../../../src/model/cluster-level.ts';
+import { tableFromWire, tableToWire } from '../../../src/rpc/codec/model.ts';
+import { StateSnapshot } from '../../../src/rpc/gen/seqsvr/v1/log.ts';
+import { recoverState } from '../../../src/store/snapshot/restart-state.ts';
+import { memberFromWire } from '../../../src/store/state/command-codec.ts';
+import { stateFrom } from '../../../src/store/state/records.ts';
+import { Replica } from '../../../src/store/state/replica.ts';
+import { CorruptionError } from '../../../src/store/storage/errors.ts';
+import type { SeededRandom } from '../../harness/seeded-random.ts';
+import { INIT, run, TestReplica } from '../../harness/fixtures/store.ts';
+import { randomCommand } from '../../harness/fixtures/random-command.ts';
+import { mustHold, type Outcome, outcomeOf, type Target } from '../target.ts';
+import { hasSameRecords, isSameState } from '../watch-replica.ts';
 
 const SURVIVOR = memberFromWire({ id: 9, name: 's9', nodeUuid: '9'.repeat(32), peerAddress: 'p9:1', address: 'h9:1' });
 

@@ -1,12 +1,12 @@
-import { SeqError } from '../../../src/base/errors.js';
-import { assignmentOf, storeRouteService, storeService } from '../../../src/store/api/store-service.js';
-import { TableWatchers } from '../../../src/store/api/watchers.js';
-import type { StoreNode } from '../../../src/store/node.js';
-import { type Method, randomCall } from '../calls.js';
-import { packFrames } from '../frames.js';
-import type { Target } from '../target.js';
-import { STORE_WORDS } from '../words.js';
-import { feedCalls } from './service-calls.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import { assignmentOf, storeRouteService, storeService } from '../../../src/store/api/store-service.ts';
+import { TableWatchers } from '../../../src/store/api/watchers.ts';
+import type { StoreNode } from '../../../src/store/node.ts';
+import { type Method, randomCall } from '../calls.ts';
+import { packFrames } from '../frames.ts';
+import type { Target } from '../target.ts';
+import { STORE_WORDS } from '../words.ts';
+import { feedCalls } from './service-calls.ts';
 
 const STORE = ['register', 'renew', 'raise', 'release', 'drain', 'confirm', 'reportDeath', 'load', 'watch'] as const;
 const METHODS: readonly Method[] = [

@@ -1,9 +1,9 @@
-import { SeqClient } from '../../../src/client/client.js';
-import { cpuMicrosOf } from '../processes/process-figures.js';
-import { reportRepeat } from '../violation.js';
-import { type ClusterOptions, runProgram, TestCluster } from './cluster.js';
-import { PROGRAM } from './node-process.js';
-import { callUntil, DEFAULT_SECTIONS, type LiveStop, spareBeside, takeAll, uidsOf } from './planned-stop.js';
+import { SeqClient } from '../../../src/client/client.ts';
+import { cpuMicrosOf } from '../processes/process-figures.ts';
+import { reportRepeat } from '../violation.ts';
+import { type ClusterOptions, runProgram, TestCluster } from './cluster.ts';
+import { PROGRAM } from './node-process.ts';
+import { callUntil, DEFAULT_SECTIONS, type LiveStop, spareBeside, takeAll, uidsOf } from './planned-stop.ts';
 
 const STANDBYS = ['alloc-2', 'alloc-3'];
 const CALLER_COUNT = 8;

@@ -1,12 +1,12 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { blocksOf } from '../blocks.js';
-import { type Addresses, PROTOCOLS } from '../load/gateway-callers.js';
-import { freePorts, portOf } from '../ports.js';
-import { GuardedProcess } from '../processes/guarded-process.js';
-import { projectRoot } from '../project-root.js';
-import type { TestCluster } from './cluster.js';
-import { untilReady } from './fronted-clusters.js';
+import { blocksOf } from '../blocks.ts';
+import { type Addresses, PROTOCOLS } from '../load/gateway-callers.ts';
+import { freePorts, portOf } from '../ports.ts';
+import { GuardedProcess } from '../processes/guarded-process.ts';
+import { projectRoot } from '../project-root.ts';
+import type { TestCluster } from './cluster.ts';
+import { untilReady } from './fronted-clusters.ts';
 
 /**
  * Starts HAProxy with the defaults of docs/gateway.md. It prefers the first gateway, so that killing that one hits

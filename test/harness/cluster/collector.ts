@@ -1,7 +1,7 @@
 import { renameSync, writeFileSync } from 'node:fs';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-import { pause } from '../until.js';
+import { pause } from '../until.ts';
 
 /** An object with a finalizer is freed only after several garbage collections. */
 const COLLECTIONS = 5;

@@ -2,9 +2,9 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { connect } from 'node:net';
 import { expect } from 'chai';
-import { IS_WINDOWS } from '../platform.js';
-import { freePorts } from '../ports.js';
-import { skip } from '../skip.js';
+import { IS_WINDOWS } from '../platform.ts';
+import { freePorts } from '../ports.ts';
+import { skip } from '../skip.ts';
 
 /** A launcher that is not interrupted ends by itself after this time. */
 const LAUNCHER_LIFE_MS = 30_000;

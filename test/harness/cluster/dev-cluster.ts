@@ -4,9 +4,9 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { freeDevPort, freePorts } from '../ports.js';
-import { until } from '../until.js';
-import { PROGRAM } from './node-process.js';
+import { freeDevPort, freePorts } from '../ports.ts';
+import { until } from '../until.ts';
+import { PROGRAM } from './node-process.ts';
 
 /** The time that a process may take from its start until it serves. */
 const SERVING_LIMIT_MS = 120_000;

@@ -1,9 +1,9 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { systemClock } from '../../../src/base/clock.js';
-import { TlsIdentity } from '../../../src/rpc/auth/tls.js';
-import { ChannelPool } from '../../../src/rpc/client/channel-pool.js';
-import { clientTransport } from '../../../src/rpc/transport.js';
+import { systemClock } from '../../../src/base/clock.ts';
+import { TlsIdentity } from '../../../src/rpc/auth/tls.ts';
+import { ChannelPool } from '../../../src/rpc/client/channel-pool.ts';
+import { clientTransport } from '../../../src/rpc/transport.ts';
 
 /** The paths of the PEM files of one identity. */
 export interface CertificateFiles {

@@ -1,6 +1,6 @@
 import { readFileSync, rmSync } from 'node:fs';
-import { type ClusterOptions, TestCluster } from './cluster.js';
-import { until } from '../until.js';
+import { type ClusterOptions, TestCluster } from './cluster.ts';
+import { until } from '../until.ts';
 
 const COLLECTOR = new URL('./collector.js', import.meta.url);
 const COLLECT_LIMIT_MS = 30_000;

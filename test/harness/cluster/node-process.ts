@@ -1,10 +1,10 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { closeSync, existsSync, openSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { parseDurationMs } from '../../../src/base/duration.js';
-import { IS_WINDOWS } from '../platform.js';
-import { projectRoot } from '../project-root.js';
-import { until } from '../until.js';
+import { parseDurationMs } from '../../../src/base/duration.ts';
+import { IS_WINDOWS } from '../platform.ts';
+import { projectRoot } from '../project-root.ts';
+import { until } from '../until.ts';
 
 /**
  * The unbundled entry point, which `seqsvr start` and the container image run. A supervisor's workers and the image's

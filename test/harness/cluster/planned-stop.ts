@@ -1,11 +1,11 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { SeqClient } from '../../../src/client/client.js';
-import { DEFAULT_GEOMETRY, sectionCountOf } from '../../../src/model/geometry.js';
-import { SeededRandom } from '../seeded-random.js';
-import { type ClusterOptions, TestCluster } from './cluster.js';
-import { meteredPlace, type Turns, turnsIn } from '../processes/turns.js';
-import { until } from '../until.js';
-import { reportRepeat } from '../violation.js';
+import { SeqClient } from '../../../src/client/client.ts';
+import { DEFAULT_GEOMETRY, sectionCountOf } from '../../../src/model/geometry.ts';
+import { SeededRandom } from '../seeded-random.ts';
+import { type ClusterOptions, TestCluster } from './cluster.ts';
+import { meteredPlace, type Turns, turnsIn } from '../processes/turns.ts';
+import { until } from '../until.ts';
+import { reportRepeat } from '../violation.ts';
 
 export const DEFAULT_SECTIONS = sectionCountOf(DEFAULT_GEOMETRY);
 const { uidsPerSection } = DEFAULT_GEOMETRY;

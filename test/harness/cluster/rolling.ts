@@ -2,10 +2,10 @@ import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { runProgram, type TestCluster } from './cluster.js';
-import { PROGRAM } from './node-process.js';
-import { pause } from '../until.js';
-import { projectRoot } from '../project-root.js';
+import { runProgram, type TestCluster } from './cluster.ts';
+import { PROGRAM } from './node-process.ts';
+import { pause } from '../until.ts';
+import { projectRoot } from '../project-root.ts';
 
 /** The interval between two checks of the cluster's status, in ms. */
 const LOOK_EVERY_MS = 500;

@@ -1,7 +1,7 @@
 import { type ChildProcess, execFile, spawn } from 'node:child_process';
-import { freeBasePort } from '../ports.js';
-import { until } from '../until.js';
-import { PROGRAM } from './node-process.js';
+import { freeBasePort } from '../ports.ts';
+import { until } from '../until.ts';
+import { PROGRAM } from './node-process.ts';
 
 /** How far each port of `serve` lies above its --port. */
 export const SERVE_OFFSETS = { store: 1, redis: 8, admin: 9, http: 10, peers: 11, alloc: 21 } as const;

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { SAMPLE_EVERY_MS } from '../../../src/client/feed/counter-check.js';
-import { violation } from '../violation.js';
-import { Copy, failDatabase, Gate, namesOf, outcomeOf, pageAt, QUIET_MS, type Scenarios, times } from './scene.js';
+import { SAMPLE_EVERY_MS } from '../../../src/client/feed/counter-check.ts';
+import { violation } from '../violation.ts';
+import { Copy, failDatabase, Gate, namesOf, outcomeOf, pageAt, QUIET_MS, type Scenarios, times } from './scene.ts';
 
 /** The most SQL statements that delivering one message may take, however many devices follow its chat channel. */
 export const STATEMENTS_PER_MESSAGE_MAX = 20;

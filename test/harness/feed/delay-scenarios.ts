@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { HELD_MARK_MS, SLOW_SLOT_MS, WARNED_COUNTERS_MAX } from '../../../src/client/delay-warnings.js';
-import { LATE_ROW_MS, OFTEN_COUNT } from '../../../src/client/feed/gaps.js';
-import { Copy, failDatabase, type Scenarios, type Scene, type TestedFeed } from './scene.js';
+import { HELD_MARK_MS, SLOW_SLOT_MS, WARNED_COUNTERS_MAX } from '../../../src/client/delay-warnings.ts';
+import { LATE_ROW_MS, OFTEN_COUNT } from '../../../src/client/feed/gaps.ts';
+import { Copy, failDatabase, type Scenarios, type Scene, type TestedFeed } from './scene.ts';
 
 /** An earlier scenario may have used up the client's warning of this minute. */
 const WARNING_LIMIT_MS = 90_000;

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { ABANDONED_MAX } from '../../../src/client/feed/callback-queue.js';
-import { FOLLOW_IDLE_AFTER_MS, SAMPLE_EVERY_MS } from '../../../src/client/feed/counter-check.js';
-import { violation } from '../violation.js';
-import { Copy, failDatabase, Gate, namesOf, outcomeOf, pageAt, QUIET_MS, type Scenarios, times } from './scene.js';
+import { ABANDONED_MAX } from '../../../src/client/feed/callback-queue.ts';
+import { FOLLOW_IDLE_AFTER_MS, SAMPLE_EVERY_MS } from '../../../src/client/feed/counter-check.ts';
+import { violation } from '../violation.ts';
+import { Copy, failDatabase, Gate, namesOf, outcomeOf, pageAt, QUIET_MS, type Scenarios, times } from './scene.ts';
 
 const SHORT_RESULTS: Scenarios = {
   async 'fills its pages from a store that cuts its results'({ a, table, open, write }) {

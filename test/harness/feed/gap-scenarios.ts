@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { EARLY_ROWS_MAX } from '../../../src/client/feed/paging.js';
-import { RESUME_RANGES_MAX } from '../../../src/client/feed/position.js';
-import { violation } from '../violation.js';
-import { Copy, namesOf, outcomeOf, type Scenarios, type Scene, times } from './scene.js';
+import { EARLY_ROWS_MAX } from '../../../src/client/feed/paging.ts';
+import { RESUME_RANGES_MAX } from '../../../src/client/feed/position.ts';
+import { violation } from '../violation.ts';
+import { Copy, namesOf, outcomeOf, type Scenarios, type Scene, times } from './scene.ts';
 
 /** Longer than a number stays recent by default, together with the longest pause of a feed. */
 const AGEING_LIMIT_MS = 20_000;

@@ -1,5 +1,5 @@
-import { Canceller } from '../../../src/base/cancellation.js';
-import { type Clock, sleep } from '../../../src/base/clock.js';
+import { Canceller } from '../../../src/base/cancellation.ts';
+import { type Clock, sleep } from '../../../src/base/clock.ts';
 
 /** A row as `SEQ:NAME:BODY`, which every language can pass on unchanged. */
 export type RowText = string;

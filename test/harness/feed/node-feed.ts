@@ -1,7 +1,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
-import { type Counter, type Page, type RowsRequest, type SeqClient, SeqError } from '../../../src/client/client.js';
-import type { MemoryTable, RowText } from './memory-table.js';
-import { counterNameOf, type ManyPages, type Settings, type SyncTerms, type TestedFeed } from './scene.js';
+import { type Counter, type Page, type RowsRequest, type SeqClient, SeqError } from '../../../src/client/client.ts';
+import type { MemoryTable, RowText } from './memory-table.ts';
+import { counterNameOf, type ManyPages, type Settings, type SyncTerms, type TestedFeed } from './scene.ts';
 
 const callers = new AsyncLocalStorage<string>();
 

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { SeededRandom } from '../seeded-random.js';
-import { violation } from '../violation.js';
-import type { RowText } from './memory-table.js';
-import { Copy, failDatabase, type Scene, times } from './scene.js';
+import { SeededRandom } from '../seeded-random.ts';
+import { violation } from '../violation.ts';
+import type { RowText } from './memory-table.ts';
+import { Copy, failDatabase, type Scene, times } from './scene.ts';
 
 const WRITER_COUNT = 4;
 const WRITES_EACH = 30;

@@ -1,15 +1,15 @@
 import { expect } from 'chai';
-import { EARLY_ROWS_MAX, ROWS_PER_NUMBER_MAX } from '../../../src/client/feed/paging.js';
-import { KEY_BYTES_MAX } from '../../../src/model/keys.js';
-import { violation } from '../violation.js';
-import { COST_SCENARIOS } from './cost-scenarios.js';
-import { DELAY_SCENARIOS } from './delay-scenarios.js';
-import { FAULT_SCENARIOS } from './fault-scenarios.js';
-import { GAP_SCENARIOS } from './gap-scenarios.js';
-import type { RowText } from './memory-table.js';
-import { runRandomTraffic } from './random-traffic.js';
-import { Copy, failDatabase, namesOf, outcomeOf, pageAt, QUIET_MS, type Scenarios, times } from './scene.js';
-import { SYNC_MANY_SCENARIOS } from './sync-many-scenarios.js';
+import { EARLY_ROWS_MAX, ROWS_PER_NUMBER_MAX } from '../../../src/client/feed/paging.ts';
+import { KEY_BYTES_MAX } from '../../../src/model/keys.ts';
+import { violation } from '../violation.ts';
+import { COST_SCENARIOS } from './cost-scenarios.ts';
+import { DELAY_SCENARIOS } from './delay-scenarios.ts';
+import { FAULT_SCENARIOS } from './fault-scenarios.ts';
+import { GAP_SCENARIOS } from './gap-scenarios.ts';
+import type { RowText } from './memory-table.ts';
+import { runRandomTraffic } from './random-traffic.ts';
+import { Copy, failDatabase, namesOf, outcomeOf, pageAt, QUIET_MS, type Scenarios, times } from './scene.ts';
+import { SYNC_MANY_SCENARIOS } from './sync-many-scenarios.ts';
 
 const PAGES: Scenarios = {
   async 'returns a history in pages, and then nothing'({ a, open, write }) {

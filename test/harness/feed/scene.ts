@@ -1,10 +1,10 @@
 import { randomUUID } from 'node:crypto';
 import { expect } from 'chai';
-import { type Clock, sleep } from '../../../src/base/clock.js';
-import { type IdPage, type Page, positionOf } from '../../../src/client/client.js';
-import type { scaled } from '../slowdown.js';
-import { violation } from '../violation.js';
-import { MemoryTable, type RowText } from './memory-table.js';
+import { type Clock, sleep } from '../../../src/base/clock.ts';
+import { type IdPage, type Page, positionOf } from '../../../src/client/client.ts';
+import type { scaled } from '../slowdown.ts';
+import { violation } from '../violation.ts';
+import { MemoryTable, type RowText } from './memory-table.ts';
 
 const POLL_EVERY_MS = 10;
 const UNTIL_LIMIT_MS = 8_000;

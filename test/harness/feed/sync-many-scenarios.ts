@@ -1,10 +1,10 @@
 import { expect } from 'chai';
-import { READ_IDS_MAX, READ_TIMEOUTS_MAX } from '../../../src/client/feed/batch-poll.js';
-import { SYNC_IDS_MAX } from '../../../src/client/feed/options.js';
-import { KEY_BYTES_MAX } from '../../../src/model/keys.js';
-import { BATCH_ITEMS_MAX } from '../../../src/model/operation.js';
-import { violation } from '../violation.js';
-import { runRandomTraffic } from './random-traffic.js';
+import { READ_IDS_MAX, READ_TIMEOUTS_MAX } from '../../../src/client/feed/batch-poll.ts';
+import { SYNC_IDS_MAX } from '../../../src/client/feed/options.ts';
+import { KEY_BYTES_MAX } from '../../../src/model/keys.ts';
+import { BATCH_ITEMS_MAX } from '../../../src/model/operation.ts';
+import { violation } from '../violation.ts';
+import { runRandomTraffic } from './random-traffic.ts';
 import {
   type Cursors,
   failDatabase,
@@ -15,7 +15,7 @@ import {
   pageAt,
   type Scenarios,
   times,
-} from './scene.js';
+} from './scene.ts';
 
 const NOTHING = { pages: [], errors: [], more: false, partial: false };
 const FAR_AHEAD = '999999999999';

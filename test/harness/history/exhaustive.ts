@@ -1,4 +1,4 @@
-import type { RecordedOperation } from '../../../src/verify/history.js';
+import type { RecordedOperation } from '../../../src/verify/history.ts';
 
 /**
  * Checks a history of one uid by brute force. Returns whether some order of the operations respects real time and is

@@ -1,5 +1,5 @@
-import type { KeyOperation, RecordedOperation, RecordedOutcome } from '../../../src/verify/history.js';
-import type { SeededRandom } from '../seeded-random.js';
+import type { KeyOperation, RecordedOperation, RecordedOutcome } from '../../../src/verify/history.ts';
+import type { SeededRandom } from '../seeded-random.ts';
 
 /** The times at which a call was invoked and returned. */
 export type At = readonly [number, number];

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import type { RecordedOperation } from '../../../src/verify/history.js';
-import { skipsOf, type TimedOutCall } from './history-figures.js';
+import type { RecordedOperation } from '../../../src/verify/history.ts';
+import { skipsOf, type TimedOutCall } from './history-figures.ts';
 
 describe('skipsOf', () => {
   /** Uid 1 receives these numbers, each in a call from 10 * index to 10 * index + 5. */

@@ -1,4 +1,4 @@
-import type { RecordedOperation } from '../../../src/verify/history.js';
+import type { RecordedOperation } from '../../../src/verify/history.ts';
 
 /** A call with attempts that timed out. Times are on the clock of the history. */
 export interface TimedOutCall {

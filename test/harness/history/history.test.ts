@@ -2,8 +2,8 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { SeqError } from '../../../src/base/errors.js';
-import { History, loadHistory } from './history.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import { History, loadHistory } from './history.ts';
 
 describe('History', () => {
   const call = { client: 'w1', call: 'next', uid: 2n ** 64n - 1n, count: 1 } as const;

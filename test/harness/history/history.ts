@@ -1,5 +1,5 @@
 import { readFileSync, writeFileSync } from 'node:fs';
-import { messageOf, SeqError } from '../../../src/base/errors.js';
+import { messageOf, SeqError } from '../../../src/base/errors.ts';
 import {
   type AnyOperation,
   type Fault,
@@ -9,7 +9,7 @@ import {
   type RecordedOutcome,
   HistoryParser,
   type RecordedHistory,
-} from '../../../src/verify/history.js';
+} from '../../../src/verify/history.ts';
 
 /** An operation in progress. The caller must call exactly one of these methods, once. */
 export interface Pending {

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { checkHistory } from '../../../src/verify/check-history.js';
-import { withLostAttempts } from './lost-attempts.js';
+import { checkHistory } from '../../../src/verify/check-history.ts';
+import { withLostAttempts } from './lost-attempts.ts';
 
 describe('withLostAttempts', () => {
   /** An exact `current` returns 1 during the only `next`, which returns 2. */

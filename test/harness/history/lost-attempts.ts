@@ -1,5 +1,5 @@
-import { ATTEMPT_MAX_MS } from '../../../src/client/retry.js';
-import type { AnyOperation } from '../../../src/verify/history.js';
+import { ATTEMPT_MAX_MS } from '../../../src/client/retry.ts';
+import type { AnyOperation } from '../../../src/verify/history.ts';
 
 /**
  * Adds a `next` with an unknown outcome for each attempt that may have timed out during a slow `next`. On a busy

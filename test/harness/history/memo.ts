@@ -1,4 +1,4 @@
-import { assert } from '../../../src/base/assert.js';
+import { assert } from '../../../src/base/assert.ts';
 
 const SLOTS_AT_FIRST = 1 << 10;
 /** The table doubles when more than this share of its slots would be in use. */

@@ -1,4 +1,4 @@
-import { isNewer, type Version } from '../../../src/model/version.js';
+import { isNewer, type Version } from '../../../src/model/version.ts';
 
 /** A call that returned a routing version. All times come from one clock. */
 export interface RoutingRead {

@@ -1,7 +1,7 @@
-import { Memo } from './memo.js';
-import type { Call, Model, State } from './model.js';
-import { StateTable } from './state-table.js';
-import { callOf, END, isInvocation, Timeline } from './timeline.js';
+import { Memo } from './memo.ts';
+import type { Call, Model, State } from './model.ts';
+import { StateTable } from './state-table.ts';
+import { callOf, END, isInvocation, Timeline } from './timeline.ts';
 
 /** The resource limits of a search. If it exceeds either, its verdict is `unknown`, which proves nothing. */
 export interface Limits {

@@ -1,6 +1,6 @@
-import { unreachable } from '../../../src/base/assert.js';
-import type { Call, Model } from './model.js';
-import { search, type Verdict } from './search.js';
+import { unreachable } from '../../../src/base/assert.ts';
+import type { Call, Model } from './model.ts';
+import { search, type Verdict } from './search.ts';
 
 /**
  * The committed record of one section. An epoch has one owner, so it also stands for the owner and its incarnation.

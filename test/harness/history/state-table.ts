@@ -1,4 +1,4 @@
-import type { State } from './model.js';
+import type { State } from './model.ts';
 
 /**
  * Gives each distinct state a number, so that a configuration has a fixed size. The Map compares whole values, so equal

@@ -1,4 +1,4 @@
-import type { Call } from './model.js';
+import type { Call } from './model.ts';
 
 /** Marks the end of the list. */
 export const END = -1;

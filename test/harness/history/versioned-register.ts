@@ -1,4 +1,4 @@
-import type { Model } from './model.js';
+import type { Model } from './model.ts';
 
 export type VersionedInput =
   { readonly type: 'read' } | { readonly type: 'set'; readonly basedOn: number; readonly value: string };

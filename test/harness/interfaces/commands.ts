@@ -1,5 +1,5 @@
-import { loadNoun, NOUNS } from '../../../src/cli/command-tree.js';
-import { subcommandsOf } from '../../../src/cli/command.js';
+import { loadNoun, NOUNS } from '../../../src/cli/command-tree.ts';
+import { subcommandsOf } from '../../../src/cli/command.ts';
 
 /** Maps each top-level command, such as `cluster`, to its subcommands. */
 export const COMMANDS: Readonly<Record<string, readonly string[]>> = Object.fromEntries(

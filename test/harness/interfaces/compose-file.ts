@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parse } from 'yaml';
 import { z } from 'zod';
-import { projectRoot } from '../project-root.js';
+import { projectRoot } from '../project-root.ts';
 
 const service = z.object({
   image: z.string(),

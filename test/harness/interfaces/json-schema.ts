@@ -1,4 +1,4 @@
-import type { JsonSchema } from '../../../src/gateway/http/fields.js';
+import type { JsonSchema } from '../../../src/gateway/http/fields.ts';
 
 type Named = Readonly<Record<string, JsonSchema>>;
 

@@ -2,10 +2,10 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parse } from 'yaml';
 import { z } from 'zod';
-import { systemClock } from '../../../src/base/clock.js';
-import { allocTelemetry, storeTelemetry } from '../../../src/daemon/telemetry.js';
-import { projectRoot } from '../project-root.js';
-import { readPage, type Shown } from './metrics-page.js';
+import { systemClock } from '../../../src/base/clock.ts';
+import { allocTelemetry, storeTelemetry } from '../../../src/daemon/telemetry.ts';
+import { projectRoot } from '../project-root.ts';
+import { readPage, type Shown } from './metrics-page.ts';
 
 const annotations = z.strictObject({ summary: z.string(), description: z.string(), runbook_url: z.string() });
 const severity = z.enum(['critical', 'warning', 'info']);

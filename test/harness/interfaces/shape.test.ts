@@ -1,9 +1,9 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { projectRoot } from '../project-root.js';
-import { JSON_SHAPES, type Shape } from './json-shapes.js';
-import { mismatches } from './shape.js';
+import { projectRoot } from '../project-root.ts';
+import { JSON_SHAPES, type Shape } from './json-shapes.ts';
+import { mismatches } from './shape.ts';
 
 describe('JSON shape validation (mismatches)', () => {
   const rows: readonly [string, unknown, Shape, string[]][] = [

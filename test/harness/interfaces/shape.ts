@@ -1,4 +1,4 @@
-import type { Shape } from './json-shapes.js';
+import type { Shape } from './json-shapes.ts';
 
 const UINT64_MAX = 2n ** 64n - 1n;
 

@@ -1,9 +1,9 @@
-import * as thisClient from '../../../src/client/client.js';
-import { type Skip, type Skips, skipsOf, type TimedOutCall } from '../history/history-figures.js';
-import type { History, Pending } from '../history/history.js';
-import { SeededRandom } from '../seeded-random.js';
-import { pause, until } from '../until.js';
-import { type ClientModule, WatchedClient } from './watched-client.js';
+import * as thisClient from '../../../src/client/client.ts';
+import { type Skip, type Skips, skipsOf, type TimedOutCall } from '../history/history-figures.ts';
+import type { History, Pending } from '../history/history.ts';
+import { SeededRandom } from '../seeded-random.ts';
+import { pause, until } from '../until.ts';
+import { type ClientModule, WatchedClient } from './watched-client.ts';
 
 const FAILED_PAUSE_MS = 50;
 const RANGE_MAX = 50;

@@ -1,7 +1,7 @@
 import { once } from 'node:events';
-import { optional } from '../../../src/base/errors.js';
-import { SeqClient } from '../../../src/client/client.js';
-import { pause } from '../until.js';
+import { optional } from '../../../src/base/errors.ts';
+import { SeqClient } from '../../../src/client/client.ts';
+import { pause } from '../until.ts';
 
 /** The instructions for one of the processes that connect many clients at once. */
 export interface CrowdOrder {

@@ -1,6 +1,6 @@
 import { type ChildProcess, fork } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
-import type { CrowdOrder, FirstNumber } from './crowd-client.js';
+import type { CrowdOrder, FirstNumber } from './crowd-client.ts';
 
 const PROCESSES = 4;
 const CLIENT = fileURLToPath(new URL('./crowd-client.js', import.meta.url));

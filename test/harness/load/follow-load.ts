@@ -1,14 +1,14 @@
 import { expect } from 'chai';
-import { messageOf } from '../../../src/base/errors.js';
-import * as thisClient from '../../../src/client/client.js';
-import { checkHistory } from '../../../src/verify/check-history.js';
-import { failedOf, type Skip } from '../history/history-figures.js';
-import { History } from '../history/history.js';
-import { scaled } from '../slowdown.js';
-import { pause, until } from '../until.js';
-import { markViolations, violation } from '../violation.js';
-import { CallLoad, EVERY_CLIENT, keysAsUids } from './call-load.js';
-import type { ClientModule } from './watched-client.js';
+import { messageOf } from '../../../src/base/errors.ts';
+import * as thisClient from '../../../src/client/client.ts';
+import { checkHistory } from '../../../src/verify/check-history.ts';
+import { failedOf, type Skip } from '../history/history-figures.ts';
+import { History } from '../history/history.ts';
+import { scaled } from '../slowdown.ts';
+import { pause, until } from '../until.ts';
+import { markViolations, violation } from '../violation.ts';
+import { CallLoad, EVERY_CLIENT, keysAsUids } from './call-load.ts';
+import type { ClientModule } from './watched-client.ts';
 
 /** The last uid and the section size of the default geometry. */
 const LAST_UID = 2n ** 32n - 1n;

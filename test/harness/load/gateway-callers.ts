@@ -1,10 +1,10 @@
 import { randomUUID } from 'node:crypto';
 import { Agent, request } from 'node:http';
-import { messageOf } from '../../../src/base/errors.js';
-import { SeqClient } from '../../../src/client/client.js';
-import { ReplyError, RespClient, type Value, type Word } from '../interfaces/resp.js';
-import { pause, until } from '../until.js';
-import { violation } from '../violation.js';
+import { messageOf } from '../../../src/base/errors.ts';
+import { SeqClient } from '../../../src/client/client.ts';
+import { ReplyError, RespClient, type Value, type Word } from '../interfaces/resp.ts';
+import { pause, until } from '../until.ts';
+import { violation } from '../violation.ts';
 
 export const PROTOCOLS = ['grpc', 'http', 'redis'] as const;
 export type Protocol = (typeof PROTOCOLS)[number];

@@ -1,15 +1,15 @@
 import { expect } from 'chai';
-import * as thisClient from '../../../src/client/client.js';
-import { ATTEMPT_MAX_MS } from '../../../src/client/retry.js';
-import { MemorySeqServer, type MemorySeqFault } from '../../../src/testing/server.js';
-import { checkHistory } from '../../../src/verify/check-history.js';
-import { failedOf, lastSeqsOf, type Skips } from '../history/history-figures.js';
-import { History } from '../history/history.js';
-import { until } from '../until.js';
-import { violation } from '../violation.js';
-import { CallLoad, ONE_CALLER_EACH } from './call-load.js';
-import { assertUndisturbed, FollowLoad, type LoadReport, type Usage } from './follow-load.js';
-import type { ClientModule } from './watched-client.js';
+import * as thisClient from '../../../src/client/client.ts';
+import { ATTEMPT_MAX_MS } from '../../../src/client/retry.ts';
+import { MemorySeqServer, type MemorySeqFault } from '../../../src/testing/server.ts';
+import { checkHistory } from '../../../src/verify/check-history.ts';
+import { failedOf, lastSeqsOf, type Skips } from '../history/history-figures.ts';
+import { History } from '../history/history.ts';
+import { until } from '../until.ts';
+import { violation } from '../violation.ts';
+import { CallLoad, ONE_CALLER_EACH } from './call-load.ts';
+import { assertUndisturbed, FollowLoad, type LoadReport, type Usage } from './follow-load.ts';
+import type { ClientModule } from './watched-client.ts';
 
 const [CALLED, FOLLOWED] = [7n, 8n];
 const LIMIT_MS = 10_000;

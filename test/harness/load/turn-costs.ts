@@ -1,8 +1,8 @@
-import { SeqClient } from '../../../src/client/client.js';
-import { DEFAULT_GEOMETRY, sectionCountOf } from '../../../src/model/geometry.js';
-import { TestCluster } from '../cluster/cluster.js';
-import { meteredPlace, type Turns, turnsIn } from '../processes/turns.js';
-import { pause, until } from '../until.js';
+import { SeqClient } from '../../../src/client/client.ts';
+import { DEFAULT_GEOMETRY, sectionCountOf } from '../../../src/model/geometry.ts';
+import { TestCluster } from '../cluster/cluster.ts';
+import { meteredPlace, type Turns, turnsIn } from '../processes/turns.ts';
+import { pause, until } from '../until.ts';
 
 const CALLS_PER_SECOND = 10_000;
 const LIMIT_MS = 30_000;

@@ -1,6 +1,6 @@
-import { systemRandom } from '../../../src/base/random.js';
-import type * as Client from '../../../src/client/client.js';
-import { ATTEMPT_MAX_MS } from '../../../src/client/retry.js';
+import { systemRandom } from '../../../src/base/random.ts';
+import type * as Client from '../../../src/client/client.ts';
+import { ATTEMPT_MAX_MS } from '../../../src/client/retry.ts';
 
 /** `seqsvr/client` of any version. */
 export type ClientModule = Pick<typeof Client, 'SeqClient' | 'SeqError'>;

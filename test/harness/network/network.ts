@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process';
-import { messageOf } from '../../../src/base/errors.js';
+import { messageOf } from '../../../src/base/errors.ts';
 
 /** The direction of a cut, seen from a node: packets from the peer, packets to the peer, or both. */
 export type Way = 'in' | 'out' | 'both';

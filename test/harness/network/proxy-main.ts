@@ -1,4 +1,4 @@
-import { Proxy, type ProxyCounts, type ProxyFaults, type ProxyRoute } from './proxy.js';
+import { Proxy, type ProxyCounts, type ProxyFaults, type ProxyRoute } from './proxy.ts';
 
 /** A request from the test to a proxy that runs in another network namespace. */
 export type ProxyOrder = { readonly id: number; readonly open?: ProxyRoute; readonly faults?: ProxyFaults };

@@ -1,5 +1,5 @@
 import { connect, type Socket } from 'node:net';
-import { nextTurn } from '../until.js';
+import { nextTurn } from '../until.ts';
 
 /**
  * The source address of the abusive client. It differs from the well-behaved client's, because the server would

@@ -1,11 +1,11 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { join } from 'node:path';
-import { projectRoot } from '../project-root.js';
-import type { Place } from '../cluster/cluster.js';
-import { Network } from './network.js';
-import { Proxy, type ProxyCounts, type ProxyFaults, type ProxyRoute, type Way } from './proxy.js';
-import type { ProxyAnswer, ProxyOrder } from './proxy-main.js';
-import { SourceFinder } from './source-finder.js';
+import { projectRoot } from '../project-root.ts';
+import type { Place } from '../cluster/cluster.ts';
+import { Network } from './network.ts';
+import { Proxy, type ProxyCounts, type ProxyFaults, type ProxyRoute, type Way } from './proxy.ts';
+import type { ProxyAnswer, ProxyOrder } from './proxy-main.ts';
+import { SourceFinder } from './source-finder.ts';
 
 /** The name of the place where the test process and its clients run. */
 export const OUTSIDE = 'outside';

@@ -1,5 +1,5 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
-import { pause } from '../until.js';
+import { pause } from '../until.ts';
 
 /** The default period of a container's CPU quota. */
 const PERIOD_MS = 100;

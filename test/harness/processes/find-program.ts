@@ -1,6 +1,6 @@
 import { existsSync, readdirSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
-import { projectRoot } from '../project-root.js';
+import { projectRoot } from '../project-root.ts';
 
 /** Debian installs PostgreSQL's programs outside the PATH, in one folder for each version. */
 const POSTGRES_FOLDER = '/usr/lib/postgresql';

@@ -1,6 +1,6 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { closeSync, openSync, readFileSync } from 'node:fs';
-import { until } from '../until.js';
+import { until } from '../until.ts';
 
 const EXIT_LIMIT_MS = 20_000;
 const LOG_LINES_SHOWN = 20;

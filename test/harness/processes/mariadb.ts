@@ -3,9 +3,9 @@ import { mkdirSync } from 'node:fs';
 import { userInfo } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { GuardedProcess } from './guarded-process.js';
-import { freePorts } from '../ports.js';
-import { until } from '../until.js';
+import { GuardedProcess } from './guarded-process.ts';
+import { freePorts } from '../ports.ts';
+import { until } from '../until.ts';
 
 const START_LIMIT_MS = 30_000;
 

@@ -1,10 +1,10 @@
 import { readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { run } from './run.js';
-import { type Sql, type SqlAddress, SqlPool, sqlStateOf, type SqlValue } from './sql-pool.js';
-import type { SqlServer } from './sql-server.js';
-import { blocksOf } from '../blocks.js';
-import { projectRoot } from '../project-root.js';
+import { run } from './run.ts';
+import { type Sql, type SqlAddress, SqlPool, sqlStateOf, type SqlValue } from './sql-pool.ts';
+import type { SqlServer } from './sql-server.ts';
+import { blocksOf } from '../blocks.ts';
+import { projectRoot } from '../project-root.ts';
 
 export const FENCE_FOLDER = join(projectRoot, 'examples', 'fence');
 

@@ -1,11 +1,11 @@
 import { mkdtempSync } from 'node:fs';
 import { userInfo } from 'node:os';
 import { join } from 'node:path';
-import { freePorts } from '../ports.js';
-import { until } from '../until.js';
-import { findInstalled, findProgram } from './find-program.js';
-import { GuardedProcess } from './guarded-process.js';
-import { type Command, run } from './run.js';
+import { freePorts } from '../ports.ts';
+import { until } from '../until.ts';
+import { findInstalled, findProgram } from './find-program.ts';
+import { GuardedProcess } from './guarded-process.ts';
+import { type Command, run } from './run.ts';
 
 const START_LIMIT_MS = 60_000;
 

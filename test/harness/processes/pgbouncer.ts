@@ -1,11 +1,11 @@
 import { chmodSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir, userInfo } from 'node:os';
 import { join } from 'node:path';
-import { freePort } from '../ports.js';
-import { until } from '../until.js';
-import { findProgram } from './find-program.js';
-import { GuardedProcess } from './guarded-process.js';
-import { type SqlAddress, SqlPool } from './sql-pool.js';
+import { freePort } from '../ports.ts';
+import { until } from '../until.ts';
+import { findProgram } from './find-program.ts';
+import { GuardedProcess } from './guarded-process.ts';
+import { type SqlAddress, SqlPool } from './sql-pool.ts';
 
 const START_LIMIT_MS = 30_000;
 

@@ -4,9 +4,9 @@ import { userInfo } from 'node:os';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import pg from 'pg';
-import { freePorts } from '../ports.js';
-import { until } from '../until.js';
-import { GuardedProcess } from './guarded-process.js';
+import { freePorts } from '../ports.ts';
+import { until } from '../until.ts';
+import { GuardedProcess } from './guarded-process.ts';
 
 const START_LIMIT_MS = 30_000;
 const INITDB_LIMIT_MS = 60_000;

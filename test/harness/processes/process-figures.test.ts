@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process';
 import { expect } from 'chai';
-import { skip } from '../skip.js';
-import { familyCpuSecondsOf } from './process-figures.js';
+import { skip } from '../skip.ts';
+import { familyCpuSecondsOf } from './process-figures.ts';
 
 describe('familyCpuSecondsOf', () => {
   it('includes the CPU time of a child that has ended', function () {

@@ -1,6 +1,6 @@
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
 import { createInterface } from 'node:readline';
-import type { Command, Env } from './run.js';
+import type { Command, Env } from './run.ts';
 
 const LINE_LIMIT_MS = 60_000;
 const ERROR_CHARS_KEPT = 3_000;

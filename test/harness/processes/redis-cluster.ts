@@ -1,10 +1,10 @@
 import { mkdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Cluster, Redis } from 'ioredis';
-import type { GuardedProcess } from './guarded-process.js';
-import { freePorts } from '../ports.js';
-import { type RedisTls, spawnRedis } from './redis.js';
-import { until } from '../until.js';
+import type { GuardedProcess } from './guarded-process.ts';
+import { freePorts } from '../ports.ts';
+import { type RedisTls, spawnRedis } from './redis.ts';
+import { until } from '../until.ts';
 
 const START_LIMIT_MS = 30_000;
 const SLOTS = 16_384;

@@ -1,8 +1,8 @@
 import { mkdtempSync } from 'node:fs';
 import { join } from 'node:path';
-import { GuardedProcess } from './guarded-process.js';
-import { freePorts } from '../ports.js';
-import { until } from '../until.js';
+import { GuardedProcess } from './guarded-process.ts';
+import { freePorts } from '../ports.ts';
+import { until } from '../until.ts';
 
 const START_LIMIT_MS = 20_000;
 /**

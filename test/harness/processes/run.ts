@@ -1,6 +1,6 @@
 import { execFile } from 'node:child_process';
-import { messageOf } from '../../../src/base/errors.js';
-import { projectRoot } from '../project-root.js';
+import { messageOf } from '../../../src/base/errors.ts';
+import { projectRoot } from '../project-root.ts';
 
 const STEP_LIMIT_MS = 600_000;
 

@@ -1,11 +1,11 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { findInstalled, findProgram } from './find-program.js';
-import { findMySql, startMySql } from './mysql.js';
-import { type PostgresServer, startPostgresServer } from './postgres.js';
-import type { Command } from './run.js';
-import { type Product, type SqlAddress, SqlPool } from './sql-pool.js';
+import { findInstalled, findProgram } from './find-program.ts';
+import { findMySql, startMySql } from './mysql.ts';
+import { type PostgresServer, startPostgresServer } from './postgres.ts';
+import type { Command } from './run.ts';
+import { type Product, type SqlAddress, SqlPool } from './sql-pool.ts';
 
 export interface SqlServer {
   /** The administrator's login to the empty database `chat`. */

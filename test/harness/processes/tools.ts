@@ -2,9 +2,9 @@ import { spawnSync } from 'node:child_process';
 import { accessSync, constants } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import type { Context } from 'mocha';
-import { IS_WINDOWS } from '../platform.js';
-import { projectRoot } from '../project-root.js';
-import { skip } from '../skip.js';
+import { IS_WINDOWS } from '../platform.ts';
+import { projectRoot } from '../project-root.ts';
+import { skip } from '../skip.ts';
 
 const COMMAND_LIMIT_MS = 60_000;
 

@@ -1,7 +1,7 @@
 import { existsSync, openSync, readSync, writeSync } from 'node:fs';
 import { type PerformanceEntry, PerformanceObserver } from 'node:perf_hooks';
-import { TurnTrace } from './turn-trace.js';
-import type { LongTurn, Turns } from './turns.js';
+import { TurnTrace } from './turn-trace.ts';
+import type { LongTurn, Turns } from './turns.ts';
 
 // Tests preload this module into a node to measure the turns of its event loop. One SIGUSR2 starts a measurement. The
 // next one, or the process's exit, ends the measurement and logs the longest turns.

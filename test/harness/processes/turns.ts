@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
-import type { Place } from '../cluster/cluster.js';
-import { until } from '../until.js';
+import type { Place } from '../cluster/cluster.ts';
+import { until } from '../until.ts';
 
 const METER = new URL('./turn-meter.js', import.meta.url).href;
 const REPORT_LIMIT_MS = 120_000;

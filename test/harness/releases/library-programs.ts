@@ -1,7 +1,7 @@
 import { existsSync, mkdtempSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { type Command, run } from '../processes/run.js';
-import { projectRoot } from '../project-root.js';
+import { type Command, run } from '../processes/run.ts';
+import { projectRoot } from '../project-root.ts';
 
 /** The last release whose libraries for Go and asyncio made a round trip for each command. */
 export const BEFORE_PIPELINES = '0.9.0';

@@ -3,8 +3,8 @@ import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSyn
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { need } from '../processes/tools.js';
-import { type ReleasedSource, releasedProgram } from './released.js';
+import { need } from '../processes/tools.ts';
+import { type ReleasedSource, releasedProgram } from './released.ts';
 
 describe('releasedProgram', () => {
   let folder: string;

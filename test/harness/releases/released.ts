@@ -13,11 +13,11 @@ import {
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { isDeepStrictEqual, promisify } from 'node:util';
-import type * as Client from '../../../src/client/client.js';
-import { NEWEST_LEVEL } from '../../../src/model/cluster-level.js';
-import { isAlive } from '../processes/is-alive.js';
-import { projectRoot } from '../project-root.js';
-import { skip } from '../skip.js';
+import type * as Client from '../../../src/client/client.ts';
+import { NEWEST_LEVEL } from '../../../src/model/cluster-level.ts';
+import { isAlive } from '../processes/is-alive.ts';
+import { projectRoot } from '../project-root.ts';
+import { skip } from '../skip.ts';
 
 /** A released version. Its stored data opens in every later one. */
 export interface Release {

@@ -1,4 +1,4 @@
-import { loadSeqctl, type Version } from './version.js';
+import { loadSeqctl, type Version } from './version.ts';
 
 /** The exit code and output of a command. */
 export type Told = Awaited<ReturnType<Version['run']>>;

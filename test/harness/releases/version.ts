@@ -1,11 +1,11 @@
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import type { COMMANDS } from '../interfaces/commands.js';
-import type { runProgram } from '../../../src/cli/program.js';
-import type { examineConfig } from '../../../src/config/config.js';
-import type { keysOf } from '../../../src/config/keys.js';
-import type { CONFIG_SCHEMAS } from '../../../src/config/schema.js';
-import type { JSON_SHAPES } from '../interfaces/json-shapes.js';
+import type { COMMANDS } from '../interfaces/commands.ts';
+import type { runProgram } from '../../../src/cli/program.ts';
+import type { examineConfig } from '../../../src/config/config.ts';
+import type { keysOf } from '../../../src/config/keys.ts';
+import type { CONFIG_SCHEMAS } from '../../../src/config/schema.ts';
+import type { JSON_SHAPES } from '../interfaces/json-shapes.ts';
 
 interface Said {
   readonly code: number;

@@ -1,15 +1,15 @@
-import type { Database } from '../../harness/processes/mark-database.js';
-import type { Product } from '../../harness/processes/sql-pool.js';
-import { describeCoverage } from './coverage.js';
-import { describeHolders } from './holders.js';
-import { describeMaintenance } from './maintenance.js';
-import { describeMigrations } from './migrations.js';
-import { describeMoves } from './moves.js';
-import { describeRules } from './rules.js';
-import { describeSetup } from './setup.js';
-import { describeOn } from './suite.js';
-import { describeTryRaise } from './try-raise.js';
-import { describeUnderLoad } from './under-load.js';
+import type { Database } from '../../harness/processes/mark-database.ts';
+import type { Product } from '../../harness/processes/sql-pool.ts';
+import { describeCoverage } from './coverage.ts';
+import { describeHolders } from './holders.ts';
+import { describeMaintenance } from './maintenance.ts';
+import { describeMigrations } from './migrations.ts';
+import { describeMoves } from './moves.ts';
+import { describeRules } from './rules.ts';
+import { describeSetup } from './setup.ts';
+import { describeOn } from './suite.ts';
+import { describeTryRaise } from './try-raise.ts';
+import { describeUnderLoad } from './under-load.ts';
 
 /** Declares the tests that every supported version of a database must pass. */
 export function describeAllRules(product: Product, version?: string): void {

@@ -2,13 +2,13 @@
 // as a device would. Its argument is ApplicationSettings as JSON.
 // It sends 'ready' to its parent, receives the start time, and finally sends an ApplicationLog.
 import { once } from 'node:events';
-import { messageOf } from '../../../src/base/errors.js';
-import { type SqlAddress, SqlPool } from '../../harness/processes/sql-pool.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
-import { pause, untilTrue } from '../../harness/until.js';
-import { connect, machineMs } from '../readers/service.js';
-import type { BusyWorkload } from './busy-workloads.js';
-import { openFeed, send } from './table-feed.js';
+import { messageOf } from '../../../src/base/errors.ts';
+import { type SqlAddress, SqlPool } from '../../harness/processes/sql-pool.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
+import { pause, untilTrue } from '../../harness/until.ts';
+import { connect, machineMs } from '../readers/service.ts';
+import type { BusyWorkload } from './busy-workloads.ts';
+import { openFeed, send } from './table-feed.ts';
 
 /** Most database drivers default to this pool size. The writers and the feed share one pool. */
 const POOL_SIZE = 10;

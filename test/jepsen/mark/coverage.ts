@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { type Database, insert, markBlock, outcomeOf, raise, tryRaise } from '../../harness/processes/mark-database.js';
-import type { Product, SqlPool } from '../../harness/processes/sql-pool.js';
+import { type Database, insert, markBlock, outcomeOf, raise, tryRaise } from '../../harness/processes/mark-database.ts';
+import type { Product, SqlPool } from '../../harness/processes/sql-pool.ts';
 
 const UNUSUAL_NAMES = 'loop|new|state|a b|o\'brien|a"b|a`b|a,b|100%s|a?|a;b|--|/*|//|$$|é'.split('|');
 const REFUSED_BY_POSTGRES = ['$body$'];

@@ -1,8 +1,8 @@
-import { type Counter, type Feed, type Page, SeqError } from '../../../src/client/client.js';
-import { outcomeOf, raise } from '../../harness/processes/mark-database.js';
-import type { SqlPool } from '../../harness/processes/sql-pool.js';
-import { pause } from '../../harness/until.js';
-import type { Message } from './table-feed.js';
+import { type Counter, type Feed, type Page, SeqError } from '../../../src/client/client.ts';
+import { outcomeOf, raise } from '../../harness/processes/mark-database.ts';
+import type { SqlPool } from '../../harness/processes/sql-pool.ts';
+import { pause } from '../../harness/until.ts';
+import type { Message } from './table-feed.ts';
 
 /** The error codes after which the manual says to retry raising a mark. MySQL reports a deadlock as 40001. */
 export const WRITER_IS_OPEN = ['55P03', '1205', '40001'];

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { Database, insert, moveStep, outcomeOf, raise, tryRaise } from '../../harness/processes/mark-database.js';
-import { type Product, SqlPool } from '../../harness/processes/sql-pool.js';
-import { eventually, pause } from '../../harness/until.js';
-import { valueOf } from './rules.js';
+import { Database, insert, moveStep, outcomeOf, raise, tryRaise } from '../../harness/processes/mark-database.ts';
+import { type Product, SqlPool } from '../../harness/processes/sql-pool.ts';
+import { eventually, pause } from '../../harness/until.ts';
+import { valueOf } from './rules.ts';
 
 const LONG_ID = `tenant/${'0123456789'.repeat(12)}`;
 /** InnoDB gives the start of a transaction in whole seconds. */

@@ -1,11 +1,11 @@
 import { expect } from 'chai';
-import { SeqClient } from '../../../src/client/client.js';
-import { MemorySeqServer } from '../../../src/client/testing.js';
-import { Database, insert, markBlock, outcomeOf } from '../../harness/processes/mark-database.js';
-import type { Product } from '../../harness/processes/sql-pool.js';
-import { violation } from '../../harness/violation.js';
-import { Device } from './device.js';
-import { openFeed, read } from './table-feed.js';
+import { SeqClient } from '../../../src/client/client.ts';
+import { MemorySeqServer } from '../../../src/client/testing.ts';
+import { Database, insert, markBlock, outcomeOf } from '../../harness/processes/mark-database.ts';
+import type { Product } from '../../harness/processes/sql-pool.ts';
+import { violation } from '../../harness/violation.ts';
+import { Device } from './device.ts';
+import { openFeed, read } from './table-feed.ts';
 
 const COPY = 'INSERT INTO copy SELECT * FROM messages';
 

@@ -10,8 +10,8 @@ import {
   outcomeOf,
   raise,
   tryRaise,
-} from '../../harness/processes/mark-database.js';
-import type { Product, SqlPool } from '../../harness/processes/sql-pool.js';
+} from '../../harness/processes/mark-database.ts';
+import type { Product, SqlPool } from '../../harness/processes/sql-pool.ts';
 
 const LONGEST_FEED = 'f'.repeat(40);
 

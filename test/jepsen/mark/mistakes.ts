@@ -1,16 +1,16 @@
 import { type ChildProcess, fork } from 'node:child_process';
 import { once, setMaxListeners } from 'node:events';
 import { expect } from 'chai';
-import type { SeqClient } from '../../../src/client/client.js';
-import { TestCluster } from '../../harness/cluster/cluster.js';
-import type { Database } from '../../harness/processes/mark-database.js';
-import { pause, untilTrue } from '../../harness/until.js';
-import { violation } from '../../harness/violation.js';
-import { connect, writeTimeoutConfig } from '../readers/service.js';
-import { Device } from './device.js';
-import { openFeed } from './table-feed.js';
-import type { WriterSettings } from './writer.js';
-import { inboxesOf, WRITE_TIMEOUT_MS, WRONG_WRITES } from './wrong-writes.js';
+import type { SeqClient } from '../../../src/client/client.ts';
+import { TestCluster } from '../../harness/cluster/cluster.ts';
+import type { Database } from '../../harness/processes/mark-database.ts';
+import { pause, untilTrue } from '../../harness/until.ts';
+import { violation } from '../../harness/violation.ts';
+import { connect, writeTimeoutConfig } from '../readers/service.ts';
+import { Device } from './device.ts';
+import { openFeed } from './table-feed.ts';
+import type { WriterSettings } from './writer.ts';
+import { inboxesOf, WRITE_TIMEOUT_MS, WRONG_WRITES } from './wrong-writes.ts';
 
 const ROW_COUNT = Number(process.env['SEQSVR_MARK_ROWS'] ?? 20_000);
 const WRITER_COUNT = 2;

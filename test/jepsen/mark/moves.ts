@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { Database, insert, moveStep, outcomeOf, raise, tryRaise } from '../../harness/processes/mark-database.js';
-import type { Product, Sql } from '../../harness/processes/sql-pool.js';
-import { pause } from '../../harness/until.js';
-import { POSTGRES_TYPES, TYPES } from './setup.js';
+import { Database, insert, moveStep, outcomeOf, raise, tryRaise } from '../../harness/processes/mark-database.ts';
+import type { Product, Sql } from '../../harness/processes/sql-pool.ts';
+import { pause } from '../../harness/until.ts';
+import { POSTGRES_TYPES, TYPES } from './setup.ts';
 
 const MOVED = '55000';
 const TABLES = ['messages', 'receipts'];

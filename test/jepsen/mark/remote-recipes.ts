@@ -1,7 +1,7 @@
 import { type ChildProcess, fork } from 'node:child_process';
 import { once } from 'node:events';
-import type { Reply, Request } from './schema-process.js';
-import type { SchemaRecipes } from './schema-recipes.js';
+import type { Reply, Request } from './schema-process.ts';
+import type { SchemaRecipes } from './schema-recipes.ts';
 
 type Name = 'change' | 'renameIssue' | 'addComment' | 'deleteIssue' | 'syncWorkspace' | 'move';
 

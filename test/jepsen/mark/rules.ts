@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { type Database, insert, outcomeOf, raise } from '../../harness/processes/mark-database.js';
-import { type Product, SqlPool } from '../../harness/processes/sql-pool.js';
-import { pause, until } from '../../harness/until.js';
+import { type Database, insert, outcomeOf, raise } from '../../harness/processes/mark-database.ts';
+import { type Product, SqlPool } from '../../harness/processes/sql-pool.ts';
+import { pause, until } from '../../harness/until.ts';
 
 /** This limit exceeds the lock timeout for raising a mark on both PostgreSQL and MySQL. */
 const RAISE_LIMIT_MS = 4_000;

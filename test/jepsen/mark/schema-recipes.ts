@@ -1,9 +1,9 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Pool } from 'pg';
-import type { Feed, Page, SeqClient } from '../../../src/client/client.js';
-import { blocksOf } from '../../harness/blocks.js';
-import { projectRoot } from '../../harness/project-root.js';
+import type { Feed, Page, SeqClient } from '../../../src/client/client.ts';
+import { blocksOf } from '../../harness/blocks.ts';
+import { projectRoot } from '../../harness/project-root.ts';
 
 const blocksIn = (page: string) => blocksOf(readFileSync(join(projectRoot, 'docs', page), 'utf8'));
 const OWN_BLOCKS = blocksIn('existing-schema.md');

@@ -9,8 +9,8 @@ import {
   outcomeOf,
   raise,
   tryRaise,
-} from '../../harness/processes/mark-database.js';
-import type { Product, SqlValue } from '../../harness/processes/sql-pool.js';
+} from '../../harness/processes/mark-database.ts';
+import type { Product, SqlValue } from '../../harness/processes/sql-pool.ts';
 
 const UUID = 'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11';
 const UUID_BYTES = Buffer.from(UUID.replaceAll('-', ''), 'hex');

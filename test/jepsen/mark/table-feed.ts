@@ -1,6 +1,6 @@
-import type { Counter, Feed, RowsRequest, SeqClient } from '../../../src/client/client.js';
-import { tryRaise } from '../../harness/processes/mark-database.js';
-import type { SqlPool } from '../../harness/processes/sql-pool.js';
+import type { Counter, Feed, RowsRequest, SeqClient } from '../../../src/client/client.ts';
+import { tryRaise } from '../../harness/processes/mark-database.ts';
+import type { SqlPool } from '../../harness/processes/sql-pool.ts';
 
 export type Message = Record<string, unknown>;
 

@@ -1,10 +1,10 @@
 import { expect } from 'chai';
-import { Database, insert, outcomeOf, raise, tryRaise } from '../../harness/processes/mark-database.js';
-import { type Product, SqlPool, type SqlValue } from '../../harness/processes/sql-pool.js';
-import { startSqlServer } from '../../harness/processes/sql-server.js';
-import { pause, until } from '../../harness/until.js';
-import { FLUSH_CHECK_COUNT, valueOf } from './rules.js';
-import { POSTGRES_TYPES, TYPES } from './setup.js';
+import { Database, insert, outcomeOf, raise, tryRaise } from '../../harness/processes/mark-database.ts';
+import { type Product, SqlPool, type SqlValue } from '../../harness/processes/sql-pool.ts';
+import { startSqlServer } from '../../harness/processes/sql-server.ts';
+import { pause, until } from '../../harness/until.ts';
+import { FLUSH_CHECK_COUNT, valueOf } from './rules.ts';
+import { POSTGRES_TYPES, TYPES } from './setup.ts';
 
 const ENTRY_COUNT_MAX = 1_000;
 const WAIT_MAX_MS = 60_000;

@@ -2,8 +2,8 @@ import { randomInt, randomUUID } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { SeqClient } from '../../../src/client/client.js';
-import { MemorySeqServer } from '../../../src/client/testing.js';
+import { SeqClient } from '../../../src/client/client.ts';
+import { MemorySeqServer } from '../../../src/client/testing.ts';
 import {
   type Database,
   FENCE_FOLDER,
@@ -11,15 +11,15 @@ import {
   moveStep,
   outcomeOf,
   tryRaise,
-} from '../../harness/processes/mark-database.js';
-import { run } from '../../harness/processes/run.js';
-import { type Product, type Sql, sqlStateOf } from '../../harness/processes/sql-pool.js';
-import { hasCommit, RELEASES } from '../../harness/releases/released.js';
-import { skip } from '../../harness/skip.js';
-import { pause, untilTrue } from '../../harness/until.js';
-import { violation } from '../../harness/violation.js';
-import { Device } from './device.js';
-import { openFeed } from './table-feed.js';
+} from '../../harness/processes/mark-database.ts';
+import { run } from '../../harness/processes/run.ts';
+import { type Product, type Sql, sqlStateOf } from '../../harness/processes/sql-pool.ts';
+import { hasCommit, RELEASES } from '../../harness/releases/released.ts';
+import { skip } from '../../harness/skip.ts';
+import { pause, untilTrue } from '../../harness/until.ts';
+import { violation } from '../../harness/violation.ts';
+import { Device } from './device.ts';
+import { openFeed } from './table-feed.ts';
 
 const WRITER_COUNT = 8;
 /** How many rows are stored between two steps of the upgrade. */

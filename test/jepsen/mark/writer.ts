@@ -1,9 +1,9 @@
 // This process runs all the incorrect writers until it is killed. Its argument is WriterSettings as JSON.
-import { LateCommit, SeqError } from '../../../src/client/client.js';
-import { type SqlAddress, SqlPool, sqlStateOf } from '../../harness/processes/sql-pool.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
-import { connect } from '../readers/service.js';
-import { inboxesOf, WRONG_WRITES } from './wrong-writes.js';
+import { LateCommit, SeqError } from '../../../src/client/client.ts';
+import { type SqlAddress, SqlPool, sqlStateOf } from '../../harness/processes/sql-pool.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
+import { connect } from '../readers/service.ts';
+import { inboxesOf, WRONG_WRITES } from './wrong-writes.ts';
 
 const SENDERS_PER_MISTAKE = 2;
 

@@ -1,9 +1,9 @@
 import { randomInt } from 'node:crypto';
-import type { SeqClient } from '../../../src/client/client.js';
-import { stableAfterMsOf } from '../../../src/model/stable.js';
-import { insert } from '../../harness/processes/mark-database.js';
-import type { Sql, SqlPool } from '../../harness/processes/sql-pool.js';
-import { pause } from '../../harness/until.js';
+import type { SeqClient } from '../../../src/client/client.ts';
+import { stableAfterMsOf } from '../../../src/model/stable.ts';
+import { insert } from '../../harness/processes/mark-database.ts';
+import type { Sql, SqlPool } from '../../harness/processes/sql-pool.ts';
+import { pause } from '../../harness/until.ts';
 
 export const WRITE_TIMEOUT_MS = 1_000;
 const LATE_MS = stableAfterMsOf({ writeTimeoutMs: WRITE_TIMEOUT_MS }) + 500;

@@ -1,18 +1,18 @@
 import { execFileSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
-import { messageOf } from '../../../src/base/errors.js';
-import { whyNoShim } from '../faulty-disk.js';
-import { Network } from '../../harness/network/network.js';
-import { whyNoCpuLimit } from '../../harness/processes/cpu-limit.js';
-import { type Need, whyNotFaketime } from '../world.js';
-import { clock } from './clocks.js';
-import { lostDirectory, oldCopy } from './data-dirs.js';
-import { diskFull, fsyncError, hungDisk, lyingFsync, powerLoss, slowDisks } from './disks.js';
-import { cpuLimit, cpuQuota, fileLimit } from './limits.js';
-import type { Nemesis } from './nemesis.js';
-import { blockedInbound, cutConnections, delay, loss, partition } from './network.js';
-import { drain, leaderTransfer, membership } from './operators.js';
-import { kill, pausedLeader, pauseNodes, rollingRestart } from './processes.js';
+import { messageOf } from '../../../src/base/errors.ts';
+import { whyNoShim } from '../faulty-disk.ts';
+import { Network } from '../../harness/network/network.ts';
+import { whyNoCpuLimit } from '../../harness/processes/cpu-limit.ts';
+import { type Need, whyNotFaketime } from '../world.ts';
+import { clock } from './clocks.ts';
+import { lostDirectory, oldCopy } from './data-dirs.ts';
+import { diskFull, fsyncError, hungDisk, lyingFsync, powerLoss, slowDisks } from './disks.ts';
+import { cpuLimit, cpuQuota, fileLimit } from './limits.ts';
+import type { Nemesis } from './nemesis.ts';
+import { blockedInbound, cutConnections, delay, loss, partition } from './network.ts';
+import { drain, leaderTransfer, membership } from './operators.ts';
+import { kill, pausedLeader, pauseNodes, rollingRestart } from './processes.ts';
 
 /** All nemeses (fault injectors), in the order in which a campaign runs them. */
 export const NEMESES: readonly Nemesis[] = [

@@ -1,6 +1,6 @@
-import { pause } from '../../harness/until.js';
-import { LEASE_MS } from '../world.js';
-import type { Nemesis } from './nemesis.js';
+import { pause } from '../../harness/until.ts';
+import { LEASE_MS } from '../world.ts';
+import type { Nemesis } from './nemesis.ts';
 
 /**
  * Shifts the wall clocks of some nodes forward or back by one second to one hour, and later resets them. At least one

@@ -1,7 +1,7 @@
 import { cpSync, mkdirSync, rmSync } from 'node:fs';
-import { pause, until } from '../../harness/until.js';
-import { LEASE_MS, type World } from '../world.js';
-import { BrokenGuarantee, type Nemesis } from './nemesis.js';
+import { pause, until } from '../../harness/until.ts';
+import { LEASE_MS, type World } from '../world.ts';
+import { BrokenGuarantee, type Nemesis } from './nemesis.ts';
 
 const FOUND_WITHIN_MS = 30_000;
 

@@ -1,7 +1,7 @@
-import type { SeededRandom } from '../../harness/seeded-random.js';
-import { pause, until } from '../../harness/until.js';
-import { LEASE_MS, type World } from '../world.js';
-import { BrokenGuarantee, type Nemesis } from './nemesis.js';
+import type { SeededRandom } from '../../harness/seeded-random.ts';
+import { pause, until } from '../../harness/until.ts';
+import { LEASE_MS, type World } from '../world.ts';
+import { BrokenGuarantee, type Nemesis } from './nemesis.ts';
 
 const ENDS_WITHIN_MS = 15_000;
 /** The limit that GUARANTEES.md states for an election on slow disks. */

@@ -1,10 +1,10 @@
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, readdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs';
 import { connect } from 'node:net';
-import { limitCpu } from '../../harness/processes/cpu-limit.js';
-import { pause } from '../../harness/until.js';
-import { LEASE_MS, type World } from '../world.js';
-import type { Nemesis } from './nemesis.js';
+import { limitCpu } from '../../harness/processes/cpu-limit.ts';
+import { pause } from '../../harness/until.ts';
+import { LEASE_MS, type World } from '../world.ts';
+import type { Nemesis } from './nemesis.ts';
 
 const CPU = '/sys/fs/cgroup/cpu';
 const PERIOD_US = 100_000;

@@ -1,5 +1,5 @@
-import type { SeededRandom } from '../../harness/seeded-random.js';
-import type { Need, World } from '../world.js';
+import type { SeededRandom } from '../../harness/seeded-random.ts';
+import type { Need, World } from '../world.ts';
 
 /** The result of a strike, which is one injection of a fault. */
 export interface Strike {

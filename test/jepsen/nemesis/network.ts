@@ -1,10 +1,10 @@
-import { splitAddress } from '../../../src/model/address.js';
-import type { SeededRandom } from '../../harness/seeded-random.js';
-import type { Way } from '../../harness/network/proxy.js';
-import { pause } from '../../harness/until.js';
-import { OUTSIDE, type WireCounts } from '../../harness/network/wires.js';
-import { LEASE_MS, type World } from '../world.js';
-import type { Nemesis, Strike } from './nemesis.js';
+import { splitAddress } from '../../../src/model/address.ts';
+import type { SeededRandom } from '../../harness/seeded-random.ts';
+import type { Way } from '../../harness/network/proxy.ts';
+import { pause } from '../../harness/until.ts';
+import { OUTSIDE, type WireCounts } from '../../harness/network/wires.ts';
+import { LEASE_MS, type World } from '../world.ts';
+import type { Nemesis, Strike } from './nemesis.ts';
 
 type Pair = readonly [one: string, other: string];
 

@@ -1,9 +1,9 @@
 import { readFileSync } from 'node:fs';
-import type { SeededRandom } from '../../harness/seeded-random.js';
-import { pause, until } from '../../harness/until.js';
-import { LEASE_MS, type World } from '../world.js';
-import type { Nemesis } from './nemesis.js';
-import { isAlive } from '../../harness/processes/is-alive.js';
+import type { SeededRandom } from '../../harness/seeded-random.ts';
+import { pause, until } from '../../harness/until.ts';
+import { LEASE_MS, type World } from '../world.ts';
+import type { Nemesis } from './nemesis.ts';
+import { isAlive } from '../../harness/processes/is-alive.ts';
 
 const ELECTION_LIMIT_MS = 20_000;
 /** The new leader commits for this long, so that the calls which wait at the former one began after its commits. */

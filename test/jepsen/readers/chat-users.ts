@@ -1,7 +1,7 @@
 import { Agent, type ClientRequest, request } from 'node:http';
 import { createInterface } from 'node:readline';
-import { SeededRandom } from '../../harness/seeded-random.js';
-import { pause, until } from '../../harness/until.js';
+import { SeededRandom } from '../../harness/seeded-random.ts';
+import { pause, until } from '../../harness/until.ts';
 
 export const ONLINE_COUNT = 3_000;
 export const JOINS_PER_SECOND = 14;

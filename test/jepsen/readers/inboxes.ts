@@ -1,7 +1,7 @@
-import { SeqError } from '../../../src/base/errors.js';
-import { type Counter, SeqClient } from '../../../src/client/client.js';
-import { pause, until } from '../../harness/until.js';
-import { checkNoneMissed } from '../../harness/violation.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import { type Counter, SeqClient } from '../../../src/client/client.ts';
+import { pause, until } from '../../harness/until.ts';
+import { checkNoneMissed } from '../../harness/violation.ts';
 
 export interface InboxLoad {
   readonly inboxCount: number;

@@ -1,10 +1,10 @@
 import { type ChildProcess, fork } from 'node:child_process';
 import { once, setMaxListeners } from 'node:events';
-import type { SeqClient } from '../../../src/client/client.js';
-import type { TestCluster } from '../../harness/cluster/cluster.js';
-import { pause, until } from '../../harness/until.js';
-import { connect, COUNTER_COUNT, counterAt, countMissed, machineMs, ownerOfFirst, Reader, Table } from './service.js';
-import type { WriterMessage, WriterSettings } from './writer.js';
+import type { SeqClient } from '../../../src/client/client.ts';
+import type { TestCluster } from '../../harness/cluster/cluster.ts';
+import { pause, until } from '../../harness/until.ts';
+import { connect, COUNTER_COUNT, counterAt, countMissed, machineMs, ownerOfFirst, Reader, Table } from './service.ts';
+import type { WriterMessage, WriterSettings } from './writer.ts';
 
 export const WRITER_COUNT = 8;
 export const READER_COUNT = 50;

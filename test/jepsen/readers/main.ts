@@ -1,20 +1,20 @@
 import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { DEFAULT_WRITE_TIMEOUT_MS, stableAfterMsOf } from '../../../src/model/stable.js';
-import { CALLER_COUNT, callWhile, memoryOf, prepareMetered, rateOf } from '../../harness/cluster/metered-cluster.js';
-import type { TestCluster } from '../../harness/cluster/cluster.js';
-import { projectRoot } from '../../harness/project-root.js';
-import { pause } from '../../harness/until.js';
-import { checkNoneMissed } from '../../harness/violation.js';
-import { printFinding } from '../../harness/counts.js';
-import { compareChats } from './chat.js';
-import { FULL_LOAD, LIGHT_LOAD } from './inboxes.js';
-import { READER_COUNT, runLoad, showLoad, WRITER_COUNT } from './load.js';
-import { compareSends } from './sends.js';
-import { connect, COUNTER_COUNT, startCluster } from './service.js';
-import { measureStalls, STALLS } from './stalls.js';
-import { measureTrail, quantileOf } from './trail.js';
+import { DEFAULT_WRITE_TIMEOUT_MS, stableAfterMsOf } from '../../../src/model/stable.ts';
+import { CALLER_COUNT, callWhile, memoryOf, prepareMetered, rateOf } from '../../harness/cluster/metered-cluster.ts';
+import type { TestCluster } from '../../harness/cluster/cluster.ts';
+import { projectRoot } from '../../harness/project-root.ts';
+import { pause } from '../../harness/until.ts';
+import { checkNoneMissed } from '../../harness/violation.ts';
+import { printFinding } from '../../harness/counts.ts';
+import { compareChats } from './chat.ts';
+import { FULL_LOAD, LIGHT_LOAD } from './inboxes.ts';
+import { READER_COUNT, runLoad, showLoad, WRITER_COUNT } from './load.ts';
+import { compareSends } from './sends.ts';
+import { connect, COUNTER_COUNT, startCluster } from './service.ts';
+import { measureStalls, STALLS } from './stalls.ts';
+import { measureTrail, quantileOf } from './trail.ts';
 
 const USAGE = `Usage: npm run readers -- [options]
 

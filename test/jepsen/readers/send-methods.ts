@@ -1,10 +1,10 @@
 import pg from 'pg';
-import type { SeqClient } from '../../../src/client/client.js';
-import { type Database, outcomeOf, raise } from '../../harness/processes/mark-database.js';
-import type { SqlPool } from '../../harness/processes/sql-pool.js';
-import { pause } from '../../harness/until.js';
-import { WRITER_IS_OPEN } from '../mark/device.js';
-import { type Message, openFeed, read, send } from '../mark/table-feed.js';
+import type { SeqClient } from '../../../src/client/client.ts';
+import { type Database, outcomeOf, raise } from '../../harness/processes/mark-database.ts';
+import type { SqlPool } from '../../harness/processes/sql-pool.ts';
+import { pause } from '../../harness/until.ts';
+import { WRITER_IS_OPEN } from '../mark/device.ts';
+import { type Message, openFeed, read, send } from '../mark/table-feed.ts';
 import {
   COUNTERS_TABLE,
   rowFirst,
@@ -13,7 +13,7 @@ import {
   rowWithNotify,
   type SqlDesign,
   transactionIds,
-} from './sql-designs.js';
+} from './sql-designs.ts';
 
 /** This delay simulates the application's other work in the transaction. */
 export const WORK_MS = 2;

@@ -1,14 +1,14 @@
 import { randomInt, randomUUID } from 'node:crypto';
-import { TestCluster } from '../../harness/cluster/cluster.js';
-import type { CertificateFiles } from '../../harness/cluster/init-certificates.js';
-import { markdownTable, showRounded } from '../../harness/markdown.js';
-import { Database } from '../../harness/processes/mark-database.js';
-import { type SqlServer, startSqlServer } from '../../harness/processes/sql-server.js';
-import { untilTrue } from '../../harness/until.js';
-import { type Method, type Run, SEND_METHODS, WORK_MS } from './send-methods.js';
-import { connect, writeTimeoutConfig } from './service.js';
-import { MESSAGES_TABLE } from './sql-designs.js';
-import { quantileOf } from './trail.js';
+import { TestCluster } from '../../harness/cluster/cluster.ts';
+import type { CertificateFiles } from '../../harness/cluster/init-certificates.ts';
+import { markdownTable, showRounded } from '../../harness/markdown.ts';
+import { Database } from '../../harness/processes/mark-database.ts';
+import { type SqlServer, startSqlServer } from '../../harness/processes/sql-server.ts';
+import { untilTrue } from '../../harness/until.ts';
+import { type Method, type Run, SEND_METHODS, WORK_MS } from './send-methods.ts';
+import { connect, writeTimeoutConfig } from './service.ts';
+import { MESSAGES_TABLE } from './sql-designs.ts';
+import { quantileOf } from './trail.ts';
 
 const ROUND_COUNT = 3;
 const WARM_UP_MS = 1_000;

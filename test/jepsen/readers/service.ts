@@ -1,9 +1,9 @@
-import { type Counter, SeqClient } from '../../../src/client/client.js';
-import { DEFAULT_WRITE_TIMEOUT_MS } from '../../../src/model/stable.js';
-import { TestCluster } from '../../harness/cluster/cluster.js';
-import { type CertificateFiles, readCertificate } from '../../harness/cluster/init-certificates.js';
-import { pause } from '../../harness/until.js';
-import { violation } from '../../harness/violation.js';
+import { type Counter, SeqClient } from '../../../src/client/client.ts';
+import { DEFAULT_WRITE_TIMEOUT_MS } from '../../../src/model/stable.ts';
+import { TestCluster } from '../../harness/cluster/cluster.ts';
+import { type CertificateFiles, readCertificate } from '../../harness/cluster/init-certificates.ts';
+import { pause } from '../../harness/until.ts';
+import { violation } from '../../harness/violation.ts';
 
 export const COUNTER_COUNT = 10;
 const UIDS_PER_SECTION = 100;

@@ -1,6 +1,6 @@
-import type { RowsRequest } from '../../../src/client/client.js';
-import type { Sql, SqlPool } from '../../harness/processes/sql-pool.js';
-import { type Message, readMany, SELECT_MANY } from '../mark/table-feed.js';
+import type { RowsRequest } from '../../../src/client/client.ts';
+import type { Sql, SqlPool } from '../../harness/processes/sql-pool.ts';
+import { type Message, readMany, SELECT_MANY } from '../mark/table-feed.ts';
 
 export interface Send {
   /** The id and the inboxes become literals in SQL, so they must not contain quotes. */

@@ -1,12 +1,12 @@
-import { RolledBack, SeqClient, SeqError } from '../../../src/client/client.js';
-import { TestCluster } from '../../harness/cluster/cluster.js';
-import { Proxy } from '../../harness/network/proxy.js';
-import { pause, until } from '../../harness/until.js';
-import { printFinding } from '../../harness/counts.js';
-import { scaled } from '../../harness/slowdown.js';
-import { atRate, type Delivery, inboxAt, Inboxes, type InboxLoad, uidBeside } from './inboxes.js';
-import { writeTimeoutConfig } from './service.js';
-import { quantileOf } from './trail.js';
+import { RolledBack, SeqClient, SeqError } from '../../../src/client/client.ts';
+import { TestCluster } from '../../harness/cluster/cluster.ts';
+import { Proxy } from '../../harness/network/proxy.ts';
+import { pause, until } from '../../harness/until.ts';
+import { printFinding } from '../../harness/counts.ts';
+import { scaled } from '../../harness/slowdown.ts';
+import { atRate, type Delivery, inboxAt, Inboxes, type InboxLoad, uidBeside } from './inboxes.ts';
+import { writeTimeoutConfig } from './service.ts';
+import { quantileOf } from './trail.ts';
 
 /** The latency goal. A reader that waits longer for a record counts as stalled. */
 const GOAL_MS = scaled(500);

@@ -1,7 +1,7 @@
-import type { Counter } from '../../../src/client/client.js';
-import type { TestCluster } from '../../harness/cluster/cluster.js';
-import { pause, until } from '../../harness/until.js';
-import { connect, COUNTER_COUNT, counterAt, Reader, Table } from './service.js';
+import type { Counter } from '../../../src/client/client.ts';
+import type { TestCluster } from '../../harness/cluster/cluster.ts';
+import { pause, until } from '../../harness/until.ts';
+import { connect, COUNTER_COUNT, counterAt, Reader, Table } from './service.ts';
 
 const CATCH_UP_LIMIT_MS = 90_000;
 const CURRENT_EVERY_MS = 100;

@@ -1,9 +1,9 @@
 import { getPriority, setPriority } from 'node:os';
-import { SeqError } from '../../../src/base/errors.js';
-import { type Counter, RolledBack } from '../../../src/client/client.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
-import { pause } from '../../harness/until.js';
-import { connect, COUNTER_COUNT, counterAt, machineMs } from './service.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import { type Counter, RolledBack } from '../../../src/client/client.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
+import { pause } from '../../harness/until.ts';
+import { connect, COUNTER_COUNT, counterAt, machineMs } from './service.ts';
 
 /** A network frame or a message to the parent costs more than a record, so many callers are needed to batch them. */
 const CALLER_COUNT = 256;

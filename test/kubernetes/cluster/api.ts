@@ -3,7 +3,7 @@ import type { IncomingMessage } from 'node:http';
 import { request } from 'node:https';
 import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
-import type { ApiObject, Claim, DataObject, EndpointSlice, NetworkPolicy, Pod, Service } from './objects.js';
+import type { ApiObject, Claim, DataObject, EndpointSlice, NetworkPolicy, Pod, Service } from './objects.ts';
 
 export interface Credentials {
   readonly server: string;

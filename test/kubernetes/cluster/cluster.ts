@@ -1,15 +1,15 @@
 import { type ChildProcessWithoutNullStreams, execFileSync, spawn } from 'node:child_process';
 import { appendFileSync, cpSync, mkdirSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
-import { projectRoot } from '../../harness/project-root.js';
-import type { Api } from './api.js';
-import { exitCodeOf } from './container.js';
-import { startControlPlane } from './control-plane.js';
-import { DNS_CACHE_MS, serveDns } from './dns.js';
-import { CLIENT_NODE, Kubelet, NODES } from './kubelet.js';
-import { PodNetwork } from './network.js';
-import { serveStreams } from './streaming.js';
-import { Volumes } from './volumes.js';
+import { projectRoot } from '../../harness/project-root.ts';
+import type { Api } from './api.ts';
+import { exitCodeOf } from './container.ts';
+import { startControlPlane } from './control-plane.ts';
+import { DNS_CACHE_MS, serveDns } from './dns.ts';
+import { CLIENT_NODE, Kubelet, NODES } from './kubelet.ts';
+import { PodNetwork } from './network.ts';
+import { serveStreams } from './streaming.ts';
+import { Volumes } from './volumes.ts';
 
 /** In a file system that only this mount namespace has, so that nothing is left behind. */
 const STATE = '/run/kubernetes';

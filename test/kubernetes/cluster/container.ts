@@ -4,9 +4,9 @@ import { closeSync, openSync } from 'node:fs';
 import { get as httpGet } from 'node:http';
 import { get as httpsGet } from 'node:https';
 import { constants } from 'node:os';
-import { pause } from '../../harness/until.js';
-import type { Container, Handler, Probe } from './objects.js';
-import type { Sandbox } from './sandbox.js';
+import { pause } from '../../harness/until.ts';
+import type { Container, Handler, Probe } from './objects.ts';
+import type { Sandbox } from './sandbox.ts';
 
 /** The kubelet's minimumGracePeriodInSeconds. */
 const STOP_MIN_MS = 2_000;

@@ -2,9 +2,9 @@ import { spawn } from 'node:child_process';
 import { generateKeyPairSync, randomUUID } from 'node:crypto';
 import { openSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { until } from '../../harness/until.js';
-import { Api } from './api.js';
-import { NODE_ADDRESS, POD_RANGE, SERVICE_RANGE } from './network.js';
+import { until } from '../../harness/until.ts';
+import { Api } from './api.ts';
+import { NODE_ADDRESS, POD_RANGE, SERVICE_RANGE } from './network.ts';
 
 const SERVER = 'https://127.0.0.1:6443';
 const START_LIMIT_MS = 180_000;

@@ -1,6 +1,6 @@
 import { createSocket } from 'node:dgram';
-import { type Api, keyOf } from './api.js';
-import { NODE_ADDRESS } from './network.js';
+import { type Api, keyOf } from './api.ts';
+import { NODE_ADDRESS } from './network.ts';
 
 const HEADER_BYTES = 12;
 const TYPE_A = 1;

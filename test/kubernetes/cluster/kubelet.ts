@@ -1,8 +1,8 @@
-import { keyOf } from './api.js';
-import { NODE_ADDRESS } from './network.js';
-import { type Machine, PodWorker } from './pod-worker.js';
-import { KUBELET_PORT } from './streaming.js';
-import { ZONE_LABEL } from './volumes.js';
+import { keyOf } from './api.ts';
+import { NODE_ADDRESS } from './network.ts';
+import { type Machine, PodWorker } from './pod-worker.ts';
+import { KUBELET_PORT } from './streaming.ts';
+import { ZONE_LABEL } from './volumes.ts';
 
 /** Six nodes and their zones. */
 export const NODES: ReadonlyMap<string, string> = new Map(

@@ -1,9 +1,9 @@
 import { execFileSync } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { networkInterfaces } from 'node:os';
-import type { Api } from './api.js';
-import type { Pod } from './objects.js';
-import { rulesetOf } from './policies.js';
+import type { Api } from './api.ts';
+import type { Pod } from './objects.ts';
+import { rulesetOf } from './policies.ts';
 
 /** The address of every node, which is also the pods' router and name server. */
 export const NODE_ADDRESS = '10.10.0.1';

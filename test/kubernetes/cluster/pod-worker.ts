@@ -1,9 +1,9 @@
 import { join } from 'node:path';
-import { pause } from '../../harness/until.js';
-import { ContainerRun } from './container.js';
-import type { Link, PodNetwork } from './network.js';
-import type { Container, Pod } from './objects.js';
-import { type Host, Sandbox } from './sandbox.js';
+import { pause } from '../../harness/until.ts';
+import { ContainerRun } from './container.ts';
+import type { Link, PodNetwork } from './network.ts';
+import type { Container, Pod } from './objects.ts';
+import { type Host, Sandbox } from './sandbox.ts';
 
 /** The waits before the restarts of a container, as a kubelet has them. The last one repeats. */
 const BACKOFF_MS = [0, 10_000, 20_000, 40_000, 80_000, 160_000, 300_000];

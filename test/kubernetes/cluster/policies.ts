@@ -1,5 +1,5 @@
-import { type Api, keyOf } from './api.js';
-import type { Labels, NetworkPolicy, Peer, Pod, PolicyRule, Selector } from './objects.js';
+import { type Api, keyOf } from './api.ts';
+import type { Labels, NetworkPolicy, Peer, Pod, PolicyRule, Selector } from './objects.ts';
 
 const DIRECTIONS = [
   { type: 'Egress', rules: 'egress', peers: 'to', own: 'saddr', other: 'daddr' },

@@ -1,10 +1,10 @@
 import { type ChildProcess, spawn, type StdioOptions } from 'node:child_process';
 import { existsSync, mkdirSync, statSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { type Api, keyOf } from './api.js';
-import { type Link, NODE_ADDRESS } from './network.js';
-import type { Container, Pod, Variable } from './objects.js';
-import type { Volumes } from './volumes.js';
+import { type Api, keyOf } from './api.ts';
+import { type Link, NODE_ADDRESS } from './network.ts';
+import type { Container, Pod, Variable } from './objects.ts';
+import type { Volumes } from './volumes.ts';
 
 /** As in deploy/docker/Dockerfile. */
 const IMAGE = { entrypoint: ['node', '/opt/seqsvr/dist/src/cli/main.js'], user: 65532, home: '/opt/seqsvr' };

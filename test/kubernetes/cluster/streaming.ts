@@ -4,10 +4,10 @@ import { existsSync, readFileSync } from 'node:fs';
 import type { IncomingMessage } from 'node:http';
 import { createServer } from 'node:https';
 import type { Duplex } from 'node:stream';
-import { exitCodeOf } from './container.js';
-import type { ControlPlane } from './control-plane.js';
-import { NODE_ADDRESS } from './network.js';
-import type { PodWorker } from './pod-worker.js';
+import { exitCodeOf } from './container.ts';
+import type { ControlPlane } from './control-plane.ts';
+import { NODE_ADDRESS } from './network.ts';
+import type { PodWorker } from './pod-worker.ts';
 
 export const KUBELET_PORT = 10250;
 /** RFC 6455, 1.3. */

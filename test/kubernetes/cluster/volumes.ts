@@ -10,8 +10,8 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { type Api, keyOf } from './api.js';
-import type { Claim, FileSources, Pod, Volume } from './objects.js';
+import { type Api, keyOf } from './api.ts';
+import type { Claim, FileSources, Pod, Volume } from './objects.ts';
 
 export const ZONE_LABEL = 'topology.kubernetes.io/zone';
 

@@ -2,9 +2,9 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { expect } from 'chai';
-import { skip } from '../../harness/skip.js';
-import { findUpstream, notFetched } from '../../harness/upstream.js';
-import { checkHistories } from '../check-histories.js';
+import { skip } from '../../harness/skip.ts';
+import { findUpstream, notFetched } from '../../harness/upstream.ts';
+import { checkHistories } from '../check-histories.ts';
 
 /** Spaces in one line, tabs in the next, as in the recorded logs. */
 const WRITE_READ = 'INFO  jepsen.util - 0\t:invoke\t:write\t3\nINFO  jepsen.util - 0   :ok   :write   3\n';

@@ -1,4 +1,4 @@
-import type { Call, Model, State } from '../../harness/history/model.js';
+import type { Call, Model, State } from '../../harness/history/model.ts';
 
 /**
  * The definition, tried out: every order that real time allows, every choice of the unknown ones. Exponential; for a

@@ -1,15 +1,15 @@
 import { expect } from 'chai';
-import { checkHistory } from '../../../src/verify/check-history.js';
-import { casRegister, type RegisterInput, type RegisterOutput } from '../cas-register.js';
-import { type KeyValueInput, keyValue } from '../key-value.js';
-import type { Call, Model, State } from '../../harness/history/model.js';
-import { searchEach } from '../partition.js';
-import { search } from '../../harness/history/search.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
-import { isExplainable } from '../../harness/history/exhaustive.js';
-import { playedHistory, randomHistory } from '../../harness/history/histories.js';
-import { isLinearizable } from './naive.js';
-import { callsOf, sequenceModel } from './sequence-model.js';
+import { checkHistory } from '../../../src/verify/check-history.ts';
+import { casRegister, type RegisterInput, type RegisterOutput } from '../cas-register.ts';
+import { type KeyValueInput, keyValue } from '../key-value.ts';
+import type { Call, Model, State } from '../../harness/history/model.ts';
+import { searchEach } from '../partition.ts';
+import { search } from '../../harness/history/search.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
+import { isExplainable } from '../../harness/history/exhaustive.ts';
+import { playedHistory, randomHistory } from '../../harness/history/histories.ts';
+import { isLinearizable } from './naive.ts';
+import { callsOf, sequenceModel } from './sequence-model.ts';
 
 type RegisterCall = Call<RegisterInput, RegisterOutput>;
 

@@ -1,5 +1,5 @@
-import type { RecordedOperation } from '../../../src/verify/history.js';
-import type { Call, Model } from '../../harness/history/model.js';
+import type { RecordedOperation } from '../../../src/verify/history.ts';
+import type { Call, Model } from '../../harness/history/model.ts';
 
 /**
  * The sequence service of check-history.ts as a model: an unknown `next` ends anywhere, so a state is the set of all

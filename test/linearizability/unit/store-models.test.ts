@@ -1,19 +1,19 @@
 import { expect } from 'chai';
-import type { Call } from '../../harness/history/model.js';
-import { findStaleRead } from '../../harness/history/routing-reads.js';
-import { search } from '../../harness/history/search.js';
+import type { Call } from '../../harness/history/model.ts';
+import { findStaleRead } from '../../harness/history/routing-reads.ts';
+import { search } from '../../harness/history/search.ts';
 import {
   checkSection,
   type SectionInput,
   type SectionOutput,
   type SectionRecord,
   sectionRecord,
-} from '../../harness/history/section-record.js';
+} from '../../harness/history/section-record.ts';
 import {
   type VersionedInput,
   type VersionedOutput,
   versionedRegister,
-} from '../../harness/history/versioned-register.js';
+} from '../../harness/history/versioned-register.ts';
 
 describe('sectionRecord', () => {
   const initial: SectionRecord = { epoch: 3, base: 100n, maxSeq: 200n, isOwned: true };

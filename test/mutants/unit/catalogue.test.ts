@@ -1,9 +1,9 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { expect } from 'chai';
-import { MUTANTS } from '../catalogue.js';
-import { mutate } from '../mutant.js';
-import { builtPath } from '../workbench.js';
-import { projectRoot } from '../../harness/project-root.js';
+import { MUTANTS } from '../catalogue.ts';
+import { mutate } from '../mutant.ts';
+import { builtPath } from '../workbench.ts';
+import { projectRoot } from '../../harness/project-root.ts';
 
 /** Rules that have no mutant, because only real processes can test them. */
 const SHOWN_BY_PROCESSES_ONLY: Readonly<Record<string, string>> = {

@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { violation, VIOLATION_MARKER } from '../../harness/violation.js';
-import { verdictOf } from '../verdict.js';
+import { violation, VIOLATION_MARKER } from '../../harness/violation.ts';
+import { verdictOf } from '../verdict.ts';
 
 describe('the verdict on a mutant', () => {
   it('omits the marker of a violation, which would fail the release', () => {

@@ -1,9 +1,9 @@
-import type { Attack } from '../attack.js';
-import { CONNECTION_ATTACKS } from './connections.js';
-import { MESSAGE_ATTACKS } from './messages.js';
-import { OPERATION_ATTACKS } from './operations.js';
-import { STREAM_ATTACKS } from './streams.js';
-import { nextTurn } from '../../harness/until.js';
+import type { Attack } from '../attack.ts';
+import { CONNECTION_ATTACKS } from './connections.ts';
+import { MESSAGE_ATTACKS } from './messages.ts';
+import { OPERATION_ATTACKS } from './operations.ts';
+import { STREAM_ATTACKS } from './streams.ts';
+import { nextTurn } from '../../harness/until.ts';
 
 /**
  * What is measured when nobody attacks: where this misses its bounds, the machine is too busy for any of the others to

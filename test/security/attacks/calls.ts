@@ -1,8 +1,8 @@
 import { once } from 'node:events';
 import { type ClientHttp2Session, type ClientHttp2Stream, connect } from 'node:http2';
 import { connect as dial } from 'node:net';
-import { ABUSER_ADDRESS, type Target } from '../../harness/network/raw-http2.js';
-import { nextTurn } from '../../harness/until.js';
+import { ABUSER_ADDRESS, type Target } from '../../harness/network/raw-http2.ts';
+import { nextTurn } from '../../harness/until.ts';
 
 const HEADERS = { ':method': 'POST', 'content-type': 'application/grpc', te: 'trailers' };
 /** grpc's names for numbers, as far as an abuser meets them. */

@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
-import { pause } from '../../harness/until.js';
-import { type Attack, keep } from '../attack.js';
-import { FLAGS, frame, PREFACE, RawConnection, type Target, TYPES } from '../../harness/network/raw-http2.js';
+import { pause } from '../../harness/until.ts';
+import { type Attack, keep } from '../attack.ts';
+import { FLAGS, frame, PREFACE, RawConnection, type Target, TYPES } from '../../harness/network/raw-http2.ts';
 
 const SILENT_CONNECTIONS = 2_000;
 const FLOODING_CONNECTIONS = 8;

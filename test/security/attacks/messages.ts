@@ -1,11 +1,11 @@
 import { randomBytes } from 'node:crypto';
 import { gzipSync } from 'node:zlib';
-import { UIDS_PER_REQUEST_MAX } from '../../../src/rpc/limits.js';
-import { NextManyKeysRequest, NextManyRequest, OpsFrame } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import type { Target } from '../../harness/network/raw-http2.js';
-import { pause } from '../../harness/until.js';
-import { type Attack, keep, type Pace } from '../attack.js';
-import { message, onSession, openCall, over, send } from './calls.js';
+import { UIDS_PER_REQUEST_MAX } from '../../../src/rpc/limits.ts';
+import { NextManyKeysRequest, NextManyRequest, OpsFrame } from '../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import type { Target } from '../../harness/network/raw-http2.ts';
+import { pause } from '../../harness/until.ts';
+import { type Attack, keep, type Pace } from '../attack.ts';
+import { message, onSession, openCall, over, send } from './calls.ts';
 
 const NEXT = '/seqsvr.v1.SeqService/Next';
 const NEXT_MANY = '/seqsvr.v1.SeqService/NextMany';

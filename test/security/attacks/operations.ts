@@ -1,10 +1,10 @@
 import type { ClientHttp2Session, ClientHttp2Stream } from 'node:http2';
-import { OPS_PER_FRAME_MAX } from '../../../src/rpc/limits.js';
-import { GetRouteRequest, NextRequest, OpsFrame } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import type { Target } from '../../harness/network/raw-http2.js';
-import { pause } from '../../harness/until.js';
-import { type Attack, keep, type Pace } from '../attack.js';
-import { message, onSession, openCall, over, send } from './calls.js';
+import { OPS_PER_FRAME_MAX } from '../../../src/rpc/limits.ts';
+import { GetRouteRequest, NextRequest, OpsFrame } from '../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import type { Target } from '../../harness/network/raw-http2.ts';
+import { pause } from '../../harness/until.ts';
+import { type Attack, keep, type Pace } from '../attack.ts';
+import { message, onSession, openCall, over, send } from './calls.ts';
 
 const NEXT = '/seqsvr.v1.SeqService/Next';
 const EXCHANGE = '/seqsvr.v1.SeqService/Exchange';

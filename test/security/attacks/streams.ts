@@ -1,7 +1,7 @@
-import { pause } from '../../harness/until.js';
-import { OpsFrame } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { type Attack, keep } from '../attack.js';
-import { message } from './calls.js';
+import { pause } from '../../harness/until.ts';
+import { OpsFrame } from '../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import { type Attack, keep } from '../attack.ts';
+import { message } from './calls.ts';
 import {
   callHeaders,
   FLAGS,
@@ -10,7 +10,7 @@ import {
   RawConnection,
   type Target,
   TYPES,
-} from '../../harness/network/raw-http2.js';
+} from '../../harness/network/raw-http2.ts';
 
 const NEXT = '/seqsvr.v1.SeqService/Next';
 const EXCHANGE = '/seqsvr.v1.SeqService/Exchange';

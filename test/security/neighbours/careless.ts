@@ -1,18 +1,18 @@
 import { setPriority } from 'node:os';
 import type { MethodDefinition } from '@grpc/grpc-js';
-import { systemClock } from '../../../src/base/clock.js';
-import { SeqError } from '../../../src/base/errors.js';
-import { SeqClient } from '../../../src/client/client.js';
-import { formatTicket } from '../../../src/gateway/redis/ticket.js';
-import { SEQ_MAX } from '../../../src/model/ids.js';
-import { BATCH_ITEMS_MAX } from '../../../src/model/operation.js';
-import { GrpcChannel } from '../../../src/rpc/client/channel.js';
-import { SeqServiceService as Seq } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { UIDS_PER_REQUEST_MAX } from '../../../src/rpc/limits.js';
-import { encode, RespClient, type Word } from '../../harness/interfaces/resp.js';
-import { type Addresses, keysOfCallers, post, type Protocol, PROTOCOLS } from '../../harness/load/gateway-callers.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
-import { pause, until } from '../../harness/until.js';
+import { systemClock } from '../../../src/base/clock.ts';
+import { SeqError } from '../../../src/base/errors.ts';
+import { SeqClient } from '../../../src/client/client.ts';
+import { formatTicket } from '../../../src/gateway/redis/ticket.ts';
+import { SEQ_MAX } from '../../../src/model/ids.ts';
+import { BATCH_ITEMS_MAX } from '../../../src/model/operation.ts';
+import { GrpcChannel } from '../../../src/rpc/client/channel.ts';
+import { SeqServiceService as Seq } from '../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import { UIDS_PER_REQUEST_MAX } from '../../../src/rpc/limits.ts';
+import { encode, RespClient, type Word } from '../../harness/interfaces/resp.ts';
+import { type Addresses, keysOfCallers, post, type Protocol, PROTOCOLS } from '../../harness/load/gateway-callers.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
+import { pause, until } from '../../harness/until.ts';
 
 /**
  * A caller whose calls are valid but wrong, in a process of its own: `careless.js SEED PREFIX ADDRESSES`. It calls

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { playNeighbours } from './neighbours.js';
+import { playNeighbours } from './neighbours.ts';
 
 /** `npm run test:security` plays this for longer, and reports the times. */
 describe('a well-behaved caller beside a careless one', function () {

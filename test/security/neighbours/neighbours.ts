@@ -1,10 +1,10 @@
 import { fork } from 'node:child_process';
 import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';
-import { TestCluster } from '../../harness/cluster/cluster.js';
-import { untilReady } from '../../harness/cluster/fronted-clusters.js';
-import { type Addresses, callDuring, type CallerReport } from '../../harness/load/gateway-callers.js';
-import { pause } from '../../harness/until.js';
+import { TestCluster } from '../../harness/cluster/cluster.ts';
+import { untilReady } from '../../harness/cluster/fronted-clusters.ts';
+import { type Addresses, callDuring, type CallerReport } from '../../harness/load/gateway-callers.ts';
+import { pause } from '../../harness/until.ts';
 
 /** The callers alone, so that what is measured is compiled code. */
 const WARM_UP_MS = 1_500;

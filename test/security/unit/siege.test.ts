@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { LoadStats } from '../../../src/cli/bench/load.js';
-import { violation } from '../../harness/violation.js';
-import { ATTACKS } from '../attacks/all.js';
-import { BOUNDS, excessesOf, formsOf, problemsOf } from '../siege.js';
+import { LoadStats } from '../../../src/cli/bench/load.ts';
+import { violation } from '../../harness/violation.ts';
+import { ATTACKS } from '../attacks/all.ts';
+import { BOUNDS, excessesOf, formsOf, problemsOf } from '../siege.ts';
 
 describe('formsOf', () => {
   for (const victim of ['alloc-1', 'gateway-1'] as const)

@@ -1,10 +1,10 @@
-import { SeqError } from '../../../src/base/errors.js';
-import type { SeqClient } from '../../../src/client/client.js';
-import type { RecordedOutcome } from '../../../src/verify/history.js';
-import type { Recorder } from '../client-host.js';
-import { counterAt, type CounterId } from '../counter-id.js';
-import type { SimProcess } from '../process.js';
-import type { Site } from './site.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import type { SeqClient } from '../../../src/client/client.ts';
+import type { RecordedOutcome } from '../../../src/verify/history.ts';
+import type { Recorder } from '../client-host.ts';
+import { counterAt, type CounterId } from '../counter-id.ts';
+import type { SimProcess } from '../process.ts';
+import type { Site } from './site.ts';
 
 const RETRY_AFTER_MS = 200;
 

@@ -1,10 +1,10 @@
-import type { Geometry } from '../../../src/model/geometry.js';
-import type { StoreNode } from '../../../src/store/node.js';
-import type { SeededRandom } from '../../harness/seeded-random.js';
-import { AllocHost } from '../alloc-host.js';
-import { keySlotsOf } from '../counter-id.js';
-import { StoreHost } from '../store-host.js';
-import type { Site } from './site.js';
+import type { Geometry } from '../../../src/model/geometry.ts';
+import type { StoreNode } from '../../../src/store/node.ts';
+import type { SeededRandom } from '../../harness/seeded-random.ts';
+import { AllocHost } from '../alloc-host.ts';
+import { keySlotsOf } from '../counter-id.ts';
+import { StoreHost } from '../store-host.ts';
+import type { Site } from './site.ts';
 
 const RESTART_MS = 200;
 /** The servers of a cluster start within one of these times, in random order. */

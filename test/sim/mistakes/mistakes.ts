@@ -1,12 +1,12 @@
-import { SeqError } from '../../../src/base/errors.js';
-import type { SeededRandom } from '../../harness/seeded-random.js';
-import { counterAt, type CounterId, showCounter } from '../counter-id.js';
-import type { MistakeKind } from '../fault-kinds.js';
-import type { Caller } from './caller.js';
-import { Deployment } from './deployment.js';
-import { restore, setAdd } from './operator.js';
-import { KEYS, type Production, type ProductionSet, SERVICE_LIMIT_MS } from './production.js';
-import type { Site } from './site.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import type { SeededRandom } from '../../harness/seeded-random.ts';
+import { counterAt, type CounterId, showCounter } from '../counter-id.ts';
+import type { MistakeKind } from '../fault-kinds.ts';
+import type { Caller } from './caller.ts';
+import { Deployment } from './deployment.ts';
+import { restore, setAdd } from './operator.ts';
+import { KEYS, type Production, type ProductionSet, SERVICE_LIMIT_MS } from './production.ts';
+import type { Site } from './site.ts';
 
 /** Every number of a rehearsal is above this, and every number of production below. */
 export const REHEARSAL_BUMP = 2n ** 47n;

@@ -1,14 +1,14 @@
-import { atOnce } from '../../../src/base/slices.js';
-import { SeqError } from '../../../src/base/errors.js';
-import { addSet } from '../../../src/cli/set/command.js';
-import { StoreFinder } from '../../../src/admin/store-finder.js';
-import { EXIT, RefusedError } from '../../../src/daemon/exit.js';
-import { ChannelPool } from '../../../src/rpc/client/channel-pool.js';
-import { restoreInto } from '../../../src/store/snapshot/restore.js';
-import type { StateCopy } from '../../../src/store/snapshot/source.js';
-import { Replica } from '../../../src/store/state/replica.js';
-import type { Deployment } from './deployment.js';
-import type { Site } from './site.js';
+import { atOnce } from '../../../src/base/slices.ts';
+import { SeqError } from '../../../src/base/errors.ts';
+import { addSet } from '../../../src/cli/set/command.ts';
+import { StoreFinder } from '../../../src/admin/store-finder.ts';
+import { EXIT, RefusedError } from '../../../src/daemon/exit.ts';
+import { ChannelPool } from '../../../src/rpc/client/channel-pool.ts';
+import { restoreInto } from '../../../src/store/snapshot/restore.ts';
+import type { StateCopy } from '../../../src/store/snapshot/source.ts';
+import { Replica } from '../../../src/store/state/replica.ts';
+import type { Deployment } from './deployment.ts';
+import type { Site } from './site.ts';
 
 const COMMAND_TIMEOUT_MS = 30_000;
 /** A command may fail because a node has just crashed, so the operator repeats it. */

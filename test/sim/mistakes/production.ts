@@ -1,11 +1,11 @@
-import { optional } from '../../../src/base/errors.js';
-import type { SeededRandom } from '../../harness/seeded-random.js';
-import type { Recorder } from '../client-host.js';
-import { type CounterId, showCounter } from '../counter-id.js';
-import { Caller } from './caller.js';
-import { Deployment } from './deployment.js';
-import { setAdd, type Snapshot, takeSnapshot } from './operator.js';
-import type { Site } from './site.js';
+import { optional } from '../../../src/base/errors.ts';
+import type { SeededRandom } from '../../harness/seeded-random.ts';
+import type { Recorder } from '../client-host.ts';
+import { type CounterId, showCounter } from '../counter-id.ts';
+import { Caller } from './caller.ts';
+import { Deployment } from './deployment.ts';
+import { setAdd, type Snapshot, takeSnapshot } from './operator.ts';
+import type { Site } from './site.ts';
 
 const SET_NAMES = ['main', 'west', 'east', 'north'] as const;
 export const KEYS = ['invoice', 'order', 'inbox/ada', 'inbox/bob'] as const;

@@ -1,15 +1,15 @@
-import type { AnyOperation } from '../../../src/verify/history.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
-import { Recorder } from '../client-host.js';
-import { type Fault, isMistake } from '../fault-kinds.js';
-import { OnlineCheck } from '../online-check.js';
-import type { SimOptions } from '../options.js';
-import type { Violation, ViolationKind } from '../oracles.js';
-import type { SimResult } from '../run.js';
-import { TimeStandsStill } from '../world.js';
-import { MISTAKE_STEPS, REHEARSAL_BUMP } from './mistakes.js';
-import { Production } from './production.js';
-import { Site } from './site.js';
+import type { AnyOperation } from '../../../src/verify/history.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
+import { Recorder } from '../client-host.ts';
+import { type Fault, isMistake } from '../fault-kinds.ts';
+import { OnlineCheck } from '../online-check.ts';
+import type { SimOptions } from '../options.ts';
+import type { Violation, ViolationKind } from '../oracles.ts';
+import type { SimResult } from '../run.ts';
+import { TimeStandsStill } from '../world.ts';
+import { MISTAKE_STEPS, REHEARSAL_BUMP } from './mistakes.ts';
+import { Production } from './production.ts';
+import { Site } from './site.ts';
 
 /** Every step has a limit of its own, so only a call that never ends reaches this one. */
 const RUN_LIMIT_MS = 3_600_000;

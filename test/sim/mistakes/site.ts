@@ -1,14 +1,14 @@
-import { sleep } from '../../../src/base/clock.js';
-import { SeqClient } from '../../../src/client/client.js';
-import type { Transport } from '../../../src/rpc/transport.js';
-import type { AllocWitness } from '../alloc-host.js';
-import { SimNet } from '../net.js';
-import type { SimOptions } from '../options.js';
-import type { ViolationKind } from '../oracles.js';
-import { MachineClock, SimProcess } from '../process.js';
-import type { Witness } from '../store-host.js';
-import { type Listeners, simWire } from '../wire.js';
-import { World } from '../world.js';
+import { sleep } from '../../../src/base/clock.ts';
+import { SeqClient } from '../../../src/client/client.ts';
+import type { Transport } from '../../../src/rpc/transport.ts';
+import type { AllocWitness } from '../alloc-host.ts';
+import { SimNet } from '../net.ts';
+import type { SimOptions } from '../options.ts';
+import type { ViolationKind } from '../oracles.ts';
+import { MachineClock, SimProcess } from '../process.ts';
+import type { Witness } from '../store-host.ts';
+import { type Listeners, simWire } from '../wire.ts';
+import { World } from '../world.ts';
 
 const CALL_TIMEOUT_MS = 5_000;
 const POLL_EVERY_MS = 50;

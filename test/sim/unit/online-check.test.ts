@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import type { AnyOperation, RecordedOperation, RecordedOutcome } from '../../../src/verify/history.js';
-import { OnlineCheck } from '../online-check.js';
+import type { AnyOperation, RecordedOperation, RecordedOutcome } from '../../../src/verify/history.ts';
+import { OnlineCheck } from '../online-check.ts';
 
 /** A `next` of uid 1 from `invokedNs` to `returnedNs`. */
 function next(

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import type { AllocHost } from '../alloc-host.js';
-import { Oracles, type ViolationKind } from '../oracles.js';
-import type { StoreHost } from '../store-host.js';
+import type { AllocHost } from '../alloc-host.ts';
+import { Oracles, type ViolationKind } from '../oracles.ts';
+import type { StoreHost } from '../store-host.ts';
 
 /** The fields of a StoreSvr that the checks read. `terms[i]` is the term of log entry i + 1. */
 interface StoreView {

@@ -2,8 +2,8 @@ import { appendFileSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { addProgress, readProgress } from '../progress.js';
-import type { RunSummary } from '../summary.js';
+import { addProgress, readProgress } from '../progress.ts';
+import type { RunSummary } from '../summary.ts';
 
 describe('the progress file of the simulator', () => {
   let folder: string;

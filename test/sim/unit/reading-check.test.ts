@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { ReadingCheck } from '../reading-check.js';
+import { ReadingCheck } from '../reading-check.ts';
 
 /** One reader of uid 1, and a writer that may store number 5 until 100 ms. */
 function setUp(holdsReading = true) {

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { SITUATIONS } from '../situations.js';
-import { neverReached } from '../tally.js';
+import { SITUATIONS } from '../situations.ts';
+import { neverReached } from '../tally.ts';
 
 describe('neverReached', () => {
   it('returns the situations that never occurred, or an empty list if all did', () => {

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { SimProcess, MachineClock } from '../process.js';
-import { TimeStandsStill, World } from '../world.js';
+import { SimProcess, MachineClock } from '../process.ts';
+import { TimeStandsStill, World } from '../world.ts';
 
 const processOn = (world: World, machine: MachineClock): SimProcess =>
   new SimProcess({ name: 'a1', host: 'a1', world, machine });

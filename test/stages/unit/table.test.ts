@@ -2,11 +2,11 @@ import { execFileSync } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { basename } from 'node:path';
 import { expect } from 'chai';
-import { RELEASES } from '../../harness/releases/released.js';
-import { commandOf, scriptCommandOf } from '../job-process.js';
-import { isAt, jobOf, jobsOf } from '../stage.js';
-import { PLANS, STAGES } from '../table.js';
-import { testFiles } from '../test-files.js';
+import { RELEASES } from '../../harness/releases/released.ts';
+import { commandOf, scriptCommandOf } from '../job-process.ts';
+import { isAt, jobOf, jobsOf } from '../stage.ts';
+import { PLANS, STAGES } from '../table.ts';
+import { testFiles } from '../test-files.ts';
 
 describe('the table of stages', () => {
   const jobs = STAGES.flatMap(jobsOf);

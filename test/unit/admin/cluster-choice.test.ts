@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../src/base/errors.js';
-import { chooseCluster } from '../../../src/admin/cluster-choice.js';
-import type { NodeIdentity } from '../../../src/model/identity.js';
-import type { SetEntry } from '../../../src/model/sets.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import { chooseCluster } from '../../../src/admin/cluster-choice.ts';
+import type { NodeIdentity } from '../../../src/model/identity.ts';
+import type { SetEntry } from '../../../src/model/sets.ts';
 
 const idOf = (digit: string): string => digit.repeat(32);
 const production: NodeIdentity = { clusterId: idOf('a'), foundingId: idOf('1'), linked: [] };

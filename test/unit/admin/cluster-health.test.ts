@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import type { StoreMember } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
-import { leaderAmong, viewOf } from '../../../src/admin/cluster-health.js';
-import { sampleOf } from '../../harness/fixtures/console.js';
+import type { StoreMember } from '../../../src/rpc/gen/seqsvr/v1/admin.ts';
+import { leaderAmong, viewOf } from '../../../src/admin/cluster-health.ts';
+import { sampleOf } from '../../harness/fixtures/console.ts';
 
 /** A cluster whose leader has ten entries and reports this about s3. */
 function clusterWith(progress: Partial<StoreMember>) {

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../src/base/errors.js';
-import { requireAccess } from '../../../src/admin/inspection.js';
-import { DEFAULT_GEOMETRY } from '../../../src/model/geometry.js';
-import type { Inspection, NodeAnswer } from '../../../src/admin/cluster-health.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import { requireAccess } from '../../../src/admin/inspection.ts';
+import { DEFAULT_GEOMETRY } from '../../../src/model/geometry.ts';
+import type { Inspection, NodeAnswer } from '../../../src/admin/cluster-health.ts';
 
 describe('requireAccess', () => {
   const table = { version: { generation: 7, value: 3 }, geometry: DEFAULT_GEOMETRY, allocs: [], stores: [], runs: [] };

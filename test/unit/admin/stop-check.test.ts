@@ -1,19 +1,19 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../src/base/errors.js';
-import { waitForStop } from '../../../src/cli/cluster/can-stop.js';
-import { checkStop, type StopFacts, type StopVerdict } from '../../../src/admin/stop-check.js';
-import { DEFAULT_GEOMETRY } from '../../../src/model/geometry.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import { waitForStop } from '../../../src/cli/cluster/can-stop.ts';
+import { checkStop, type StopFacts, type StopVerdict } from '../../../src/admin/stop-check.ts';
+import { DEFAULT_GEOMETRY } from '../../../src/model/geometry.ts';
 import {
   Alarm,
   AllocStatus,
   GetStatusResponse,
   StoreMember,
   StoreStatus,
-} from '../../../src/rpc/gen/seqsvr/v1/admin.js';
-import { LeaseTerms } from '../../../src/rpc/gen/seqsvr/v1/store.js';
-import { AllocView, GetArbiterResponse } from '../../../src/rpc/gen/seqsvr/v1/placement.js';
-import type { NodeAnswer } from '../../../src/admin/cluster-health.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+} from '../../../src/rpc/gen/seqsvr/v1/admin.ts';
+import { LeaseTerms } from '../../../src/rpc/gen/seqsvr/v1/store.ts';
+import { AllocView, GetArbiterResponse } from '../../../src/rpc/gen/seqsvr/v1/placement.ts';
+import type { NodeAnswer } from '../../../src/admin/cluster-health.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 const REFUSED = 'the port is closed';
 

@@ -1,13 +1,13 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../src/base/errors.js';
-import { StoreFinder } from '../../../src/admin/store-finder.js';
-import { ChannelPool } from '../../../src/rpc/client/channel-pool.js';
-import type { Channel } from '../../../src/rpc/client/channel.js';
-import { AdminServiceService as Admin, GetStatusResponse, StoreStatus } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
-import { errorOf } from '../rpc/fixture.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
-import { whileTimePasses } from '../cli/turning-clock.js';
-import { systemRandom } from '../../../src/base/random.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import { StoreFinder } from '../../../src/admin/store-finder.ts';
+import { ChannelPool } from '../../../src/rpc/client/channel-pool.ts';
+import type { Channel } from '../../../src/rpc/client/channel.ts';
+import { AdminServiceService as Admin, GetStatusResponse, StoreStatus } from '../../../src/rpc/gen/seqsvr/v1/admin.ts';
+import { errorOf } from '../rpc/fixture.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { whileTimePasses } from '../cli/turning-clock.ts';
+import { systemRandom } from '../../../src/base/random.ts';
 
 const NOTHING = Buffer.alloc(0);
 const LEADER: GetStatusResponse = {

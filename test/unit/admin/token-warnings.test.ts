@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { GatewayStatus, GetStatusResponse, NodeVitals, StoreStatus } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
-import { tokensIn, tokenWarnings } from '../../../src/admin/token-warnings.js';
+import { GatewayStatus, GetStatusResponse, NodeVitals, StoreStatus } from '../../../src/rpc/gen/seqsvr/v1/admin.ts';
+import { tokensIn, tokenWarnings } from '../../../src/admin/token-warnings.ts';
 
 const NOTHING = Buffer.alloc(0);
 const ONE = { count: 1, checksum: 111_111 };

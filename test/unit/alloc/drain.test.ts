@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import { sealedFrom, SectionCounters } from '../../../src/alloc/counters/counters.js';
-import type { AllocEvent } from '../../../src/alloc/events.js';
-import { SeqError } from '../../../src/base/errors.js';
-import type { Epoch, SectionId, Seq, Slot } from '../../../src/model/ids.js';
-import { HandoffFixture, type TestAlloc } from './handoff/fixture.js';
+import { sealedFrom, SectionCounters } from '../../../src/alloc/counters/counters.ts';
+import type { AllocEvent } from '../../../src/alloc/events.ts';
+import { SeqError } from '../../../src/base/errors.ts';
+import type { Epoch, SectionId, Seq, Slot } from '../../../src/model/ids.ts';
+import { HandoffFixture, type TestAlloc } from './handoff/fixture.ts';
 
 describe('a graceful shutdown with AllocNode.drain()', () => {
   let fixture: HandoffFixture;

@@ -2,7 +2,7 @@ import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSyn
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { KnownStoresFile } from '../../../src/alloc/known-stores.js';
+import { KnownStoresFile } from '../../../src/alloc/known-stores.ts';
 
 const KNOWN = { clusterId: 'c'.repeat(32), stores: ['a:1', 'b:2'] };
 const withStores = (length: number) => ({ ...KNOWN, stores: Array.from({ length }, (_, index) => `s${index}:1`) });

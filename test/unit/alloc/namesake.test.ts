@@ -1,15 +1,15 @@
 import { expect } from 'chai';
-import { requireNoNamesake } from '../../../src/alloc/namesake.js';
-import { NAME_WAIT_MS, NameInUseError, register } from '../../../src/alloc/registration.js';
-import { SeqError } from '../../../src/base/errors.js';
+import { requireNoNamesake } from '../../../src/alloc/namesake.ts';
+import { NAME_WAIT_MS, NameInUseError, register } from '../../../src/alloc/registration.ts';
+import { SeqError } from '../../../src/base/errors.ts';
 import {
   HealthCheckResponse_ServingStatus as Health,
   HealthService,
-} from '../../../src/rpc/gen/grpc/health/v1/health.js';
-import { type CallTarget, misdirected } from '../../../src/rpc/misdirected.js';
-import { CLUSTER_ID, run, TestReplica } from '../../harness/fixtures/store.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+} from '../../../src/rpc/gen/grpc/health/v1/health.ts';
+import { type CallTarget, misdirected } from '../../../src/rpc/misdirected.ts';
+import { CLUSTER_ID, run, TestReplica } from '../../harness/fixtures/store.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 const ORIGINAL = { node: 'a1', cluster: CLUSTER_ID, status: Health.SERVING as Health };
 

@@ -1,16 +1,16 @@
 import { expect } from 'chai';
-import { serveBatch } from '../../../src/alloc/api/pending-operations.js';
-import type { AllocEvent } from '../../../src/alloc/events.js';
-import { AllocNode } from '../../../src/alloc/node.js';
-import type { WaitContext } from '../../../src/alloc/types.js';
-import { SeqError } from '../../../src/base/errors.js';
-import type { AllocId, Epoch, SectionId, Slot } from '../../../src/model/ids.js';
-import type { Allocation, Current } from '../../../src/model/operation.js';
-import { NO_SETS } from '../../../src/model/sets.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
-import { FakeStore, SUPERSEDED, UNKNOWN } from '../../harness/fixtures/fake-store.js';
-import { expectRecovery } from './recovery.js';
+import { serveBatch } from '../../../src/alloc/api/pending-operations.ts';
+import type { AllocEvent } from '../../../src/alloc/events.ts';
+import { AllocNode } from '../../../src/alloc/node.ts';
+import type { WaitContext } from '../../../src/alloc/types.ts';
+import { SeqError } from '../../../src/base/errors.ts';
+import type { AllocId, Epoch, SectionId, Slot } from '../../../src/model/ids.ts';
+import type { Allocation, Current } from '../../../src/model/operation.ts';
+import { NO_SETS } from '../../../src/model/sets.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { FakeStore, SUPERSEDED, UNKNOWN } from '../../harness/fixtures/fake-store.ts';
+import { expectRecovery } from './recovery.ts';
 
 describe('AllocNode', () => {
   let clock: VirtualClock;

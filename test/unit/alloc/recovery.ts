@@ -1,10 +1,10 @@
 import { expect } from 'chai';
-import type { AllocService } from '../../../src/alloc/api/service.js';
-import type { AllocNode } from '../../../src/alloc/node.js';
-import type { SectionId, Slot } from '../../../src/model/ids.js';
-import { expectIdle, standing } from '../../harness/idle.js';
-import type { VirtualClock } from '../../harness/virtual-clock.js';
-import type { FakeStore } from '../../harness/fixtures/fake-store.js';
+import type { AllocService } from '../../../src/alloc/api/service.ts';
+import type { AllocNode } from '../../../src/alloc/node.ts';
+import type { SectionId, Slot } from '../../../src/model/ids.ts';
+import { expectIdle, standing } from '../../harness/idle.ts';
+import type { VirtualClock } from '../../harness/virtual-clock.ts';
+import type { FakeStore } from '../../harness/fixtures/fake-store.ts';
 
 interface Parts {
   readonly node: AllocNode;

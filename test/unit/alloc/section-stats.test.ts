@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import { atOnce } from '../../../src/base/slices.js';
-import { SectionAllocator } from '../../../src/alloc/counters/section-allocator.js';
-import { sectionStatsOf } from '../../../src/alloc/counters/section-stats.js';
-import type { Epoch, SectionId, Seq, Slot } from '../../../src/model/ids.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+import { atOnce } from '../../../src/base/slices.ts';
+import { SectionAllocator } from '../../../src/alloc/counters/section-allocator.ts';
+import { sectionStatsOf } from '../../../src/alloc/counters/section-stats.ts';
+import type { Epoch, SectionId, Seq, Slot } from '../../../src/model/ids.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 describe('sectionStatsOf', () => {
   const clock = new VirtualClock();

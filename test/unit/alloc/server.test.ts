@@ -1,21 +1,21 @@
 import { expect } from 'chai';
-import type { AllocEvent } from '../../../src/alloc/events.js';
-import { AllocServer, type AllocServerOptions } from '../../../src/alloc/server.js';
-import { systemClock as clock } from '../../../src/base/clock.js';
-import { SeqError } from '../../../src/base/errors.js';
-import { systemRandom } from '../../../src/base/random.js';
-import { sharedCore } from '../../../src/gateway/backend.js';
-import { parseUid } from '../../../src/model/ids.js';
-import { type Channel, GrpcChannel, type StreamError } from '../../../src/rpc/client/channel.js';
-import { HealthService } from '../../../src/rpc/gen/grpc/health/v1/health.js';
-import { AdminServiceService } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
-import { RouteServiceService, SeqServiceService } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import type { GrpcServer } from '../../../src/rpc/server/server.js';
-import { grpcTransport, type Transport } from '../../../src/rpc/transport.js';
-import { until } from '../../harness/until.js';
-import { expectIdle } from '../../harness/idle.js';
-import { FakeStore } from '../../harness/fixtures/fake-store.js';
-import { serveStore, STALL_TOLERANT_TERMS } from './store-over-wire.js';
+import type { AllocEvent } from '../../../src/alloc/events.ts';
+import { AllocServer, type AllocServerOptions } from '../../../src/alloc/server.ts';
+import { systemClock as clock } from '../../../src/base/clock.ts';
+import { SeqError } from '../../../src/base/errors.ts';
+import { systemRandom } from '../../../src/base/random.ts';
+import { sharedCore } from '../../../src/gateway/backend.ts';
+import { parseUid } from '../../../src/model/ids.ts';
+import { type Channel, GrpcChannel, type StreamError } from '../../../src/rpc/client/channel.ts';
+import { HealthService } from '../../../src/rpc/gen/grpc/health/v1/health.ts';
+import { AdminServiceService } from '../../../src/rpc/gen/seqsvr/v1/admin.ts';
+import { RouteServiceService, SeqServiceService } from '../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import type { GrpcServer } from '../../../src/rpc/server/server.ts';
+import { grpcTransport, type Transport } from '../../../src/rpc/transport.ts';
+import { until } from '../../harness/until.ts';
+import { expectIdle } from '../../harness/idle.ts';
+import { FakeStore } from '../../harness/fixtures/fake-store.ts';
+import { serveStore, STALL_TOLERANT_TERMS } from './store-over-wire.ts';
 
 const WAIT = { timeoutMs: 2000 };
 

@@ -1,8 +1,8 @@
-import type { Clock } from '../../../src/base/clock.js';
-import type { SeqError } from '../../../src/base/errors.js';
-import type { Epoch, SectionId, Seq } from '../../../src/model/ids.js';
-import { type LeaseTerms, MARGIN_MAX_MS } from '../../../src/model/lease.js';
-import { leaseTermsToWire, versionFromWire } from '../../../src/rpc/codec/model.js';
+import type { Clock } from '../../../src/base/clock.ts';
+import type { SeqError } from '../../../src/base/errors.ts';
+import type { Epoch, SectionId, Seq } from '../../../src/model/ids.ts';
+import { type LeaseTerms, MARGIN_MAX_MS } from '../../../src/model/lease.ts';
+import { leaseTermsToWire, versionFromWire } from '../../../src/rpc/codec/model.ts';
 import {
   type ConfirmRequest,
   type ConfirmResponse,
@@ -21,13 +21,13 @@ import {
   StoreServiceService,
   type WatchRequest,
   type WatchResponse,
-} from '../../../src/rpc/gen/seqsvr/v1/store.js';
-import { GrpcServer } from '../../../src/rpc/server/server.js';
-import { Handlers } from '../../../src/rpc/server/service.js';
-import { errorToDetail } from '../../../src/rpc/status.js';
-import type { Caller } from '../../../src/store/client/client.js';
-import { assignmentToWire } from '../../harness/fixtures/assignment.js';
-import type { FakeStore } from '../../harness/fixtures/fake-store.js';
+} from '../../../src/rpc/gen/seqsvr/v1/store.ts';
+import { GrpcServer } from '../../../src/rpc/server/server.ts';
+import { Handlers } from '../../../src/rpc/server/service.ts';
+import { errorToDetail } from '../../../src/rpc/status.ts';
+import type { Caller } from '../../../src/store/client/client.ts';
+import { assignmentToWire } from '../../harness/fixtures/assignment.ts';
+import type { FakeStore } from '../../harness/fixtures/fake-store.ts';
 
 /**
  * Lease terms for tests that use the real clock and do not retry. A busy machine can stall the process for longer than

@@ -1,13 +1,13 @@
 import { expect } from 'chai';
-import { Arbiter } from '../../../src/arbiter/arbiter.js';
-import type { Candidate, ClusterView } from '../../../src/arbiter/cluster-view.js';
-import type { ArbiterPort, Decision, Takeover } from '../../../src/arbiter/port.js';
-import { optional, SeqError } from '../../../src/base/errors.js';
-import { type Incarnation, toSectionId } from '../../../src/model/ids.js';
-import { waitMsOf } from '../../../src/model/lease.js';
-import { DEFAULT_POLICY } from '../../../src/model/policy.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
-import { candidate, ownedRanges, incarnation, viewOf } from './fixture.js';
+import { Arbiter } from '../../../src/arbiter/arbiter.ts';
+import type { Candidate, ClusterView } from '../../../src/arbiter/cluster-view.ts';
+import type { ArbiterPort, Decision, Takeover } from '../../../src/arbiter/port.ts';
+import { optional, SeqError } from '../../../src/base/errors.ts';
+import { type Incarnation, toSectionId } from '../../../src/model/ids.ts';
+import { waitMsOf } from '../../../src/model/lease.ts';
+import { DEFAULT_POLICY } from '../../../src/model/policy.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { candidate, ownedRanges, incarnation, viewOf } from './fixture.ts';
 
 const [A, B] = [candidate('a1'), candidate('a2')];
 const [a, b] = [A.incarnation, B.incarnation];

@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import { nextStep, previewStep } from '../../../src/arbiter/planner.js';
-import { REASONS } from '../../../src/arbiter/reasons.js';
-import { DEFAULT_POLICY } from '../../../src/model/policy.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
-import { candidate, type Given, ownedRanges, movedBy, plannerInputOf, showMoves } from './fixture.js';
+import { nextStep, previewStep } from '../../../src/arbiter/planner.ts';
+import { REASONS } from '../../../src/arbiter/reasons.ts';
+import { DEFAULT_POLICY } from '../../../src/model/policy.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
+import { candidate, type Given, ownedRanges, movedBy, plannerInputOf, showMoves } from './fixture.ts';
 
 const [A, B, C, D] = [candidate('a1'), candidate('a2'), candidate('a3'), candidate('a4')];
 const [a, b, c, d] = [A.incarnation, B.incarnation, C.incarnation, D.incarnation];

@@ -1,8 +1,8 @@
-import type { Candidate, ClusterView, OwnedRange, LoadMap, Move } from '../../../src/arbiter/cluster-view.js';
-import type { PlannerInput } from '../../../src/arbiter/planner-input.js';
-import { type AllocId, type Incarnation, parseAllocId, parseIncarnation, toSectionId } from '../../../src/model/ids.js';
-import { DEFAULT_LEASE_TERMS, waitMsOf } from '../../../src/model/lease.js';
-import { DEFAULT_POLICY } from '../../../src/model/policy.js';
+import type { Candidate, ClusterView, OwnedRange, LoadMap, Move } from '../../../src/arbiter/cluster-view.ts';
+import type { PlannerInput } from '../../../src/arbiter/planner-input.ts';
+import { type AllocId, type Incarnation, parseAllocId, parseIncarnation, toSectionId } from '../../../src/model/ids.ts';
+import { DEFAULT_LEASE_TERMS, waitMsOf } from '../../../src/model/lease.ts';
+import { DEFAULT_POLICY } from '../../../src/model/policy.ts';
 
 /** 'a1' and its run 1, or another run of it. */
 export function candidate(id: string, run = 1, zone = ''): Candidate {

@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import type { Move } from '../../../src/arbiter/cluster-view.js';
-import { rebalanceRequest } from '../../../src/arbiter/operator-requests.js';
-import type { PlannerInput } from '../../../src/arbiter/planner-input.js';
-import { planAssignment, planDrain, planRebalance } from '../../../src/arbiter/planner.js';
-import { afterMoves, candidate, type Given, ownedRanges, ownersAfter, plannerInputOf } from './fixture.js';
+import type { Move } from '../../../src/arbiter/cluster-view.ts';
+import { rebalanceRequest } from '../../../src/arbiter/operator-requests.ts';
+import type { PlannerInput } from '../../../src/arbiter/planner-input.ts';
+import { planAssignment, planDrain, planRebalance } from '../../../src/arbiter/planner.ts';
+import { afterMoves, candidate, type Given, ownedRanges, ownersAfter, plannerInputOf } from './fixture.ts';
 
 const [A, B, C] = [candidate('a'), candidate('b'), candidate('c')];
 const [a, b, c] = [A.incarnation, B.incarnation, C.incarnation];

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { Liveness } from '../../../src/arbiter/liveness.js';
-import { DEFAULT_LEASE_TERMS, waitMsOf } from '../../../src/model/lease.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
-import { incarnation } from './fixture.js';
+import { Liveness } from '../../../src/arbiter/liveness.ts';
+import { DEFAULT_LEASE_TERMS, waitMsOf } from '../../../src/model/lease.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { incarnation } from './fixture.ts';
 
 const TERMS = DEFAULT_LEASE_TERMS;
 const WAIT_MS = waitMsOf(TERMS);

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { LOADED_SECTIONS_MAX, LoadTracker, LOADS_PER_REPORT_MAX } from '../../../src/arbiter/load.js';
-import { toSectionId } from '../../../src/model/ids.js';
-import { incarnation } from './fixture.js';
+import { LOADED_SECTIONS_MAX, LoadTracker, LOADS_PER_REPORT_MAX } from '../../../src/arbiter/load.ts';
+import { toSectionId } from '../../../src/model/ids.ts';
+import { incarnation } from './fixture.ts';
 
 const [A, B] = [incarnation('a1'), incarnation('a2')];
 const report = (...pairs: readonly (readonly [number, number])[]) =>

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { detectMassFailure, showMassFailure } from '../../../src/arbiter/liveness.js';
-import { nextStep } from '../../../src/arbiter/planner.js';
-import { DEFAULT_POLICY } from '../../../src/model/policy.js';
-import { candidate, type Given, ownedRanges, plannerInputOf } from './fixture.js';
+import { detectMassFailure, showMassFailure } from '../../../src/arbiter/liveness.ts';
+import { nextStep } from '../../../src/arbiter/planner.ts';
+import { DEFAULT_POLICY } from '../../../src/model/policy.ts';
+import { candidate, type Given, ownedRanges, plannerInputOf } from './fixture.ts';
 
 const all = [candidate('a1'), candidate('a2'), candidate('a3'), candidate('a4')];
 const [A, B, C, D] = all as [(typeof all)[0], (typeof all)[0], (typeof all)[0], (typeof all)[0]];

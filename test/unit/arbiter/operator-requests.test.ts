@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { type OperatorRequest, rebalanceRequest, moveRequest } from '../../../src/arbiter/operator-requests.js';
-import { SeqError } from '../../../src/base/errors.js';
-import { DEFAULT_POLICY } from '../../../src/model/policy.js';
-import { afterMoves, candidate, countsAfter, type Given, ownedRanges, plannerInputOf, showMoves } from './fixture.js';
+import { type OperatorRequest, rebalanceRequest, moveRequest } from '../../../src/arbiter/operator-requests.ts';
+import { SeqError } from '../../../src/base/errors.ts';
+import { DEFAULT_POLICY } from '../../../src/model/policy.ts';
+import { afterMoves, candidate, countsAfter, type Given, ownedRanges, plannerInputOf, showMoves } from './fixture.ts';
 
 const [A, B, C] = [candidate('a1'), candidate('a2'), candidate('a3')];
 const [a, b, c] = [A.incarnation, B.incarnation, C.incarnation];

@@ -1,10 +1,10 @@
 import { expect } from 'chai';
 import * as fc from 'fast-check';
-import type { Move } from '../../../src/arbiter/cluster-view.js';
-import type { PlannerInput } from '../../../src/arbiter/planner-input.js';
-import { planAssignment } from '../../../src/arbiter/planner.js';
-import { DEFAULT_POLICY } from '../../../src/model/policy.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
+import type { Move } from '../../../src/arbiter/cluster-view.ts';
+import type { PlannerInput } from '../../../src/arbiter/planner-input.ts';
+import { planAssignment } from '../../../src/arbiter/planner.ts';
+import { DEFAULT_POLICY } from '../../../src/model/policy.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
 import {
   candidate,
   countsAfter,
@@ -15,7 +15,7 @@ import {
   range,
   plannerInputOf,
   showMoves,
-} from './fixture.js';
+} from './fixture.ts';
 
 const [A, B, C] = [candidate('a1'), candidate('a2'), candidate('a3')];
 const [a, b, c] = [A.incarnation, B.incarnation, C.incarnation];

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { AVOIDED_FOR_MS, ProbeTracker, UNREACHABLE_AFTER_MS } from '../../../src/arbiter/probe-tracker.js';
-import { DEFAULT_POLICY } from '../../../src/model/policy.js';
-import { candidate, ownedRanges, plannerInputOf } from './fixture.js';
+import { AVOIDED_FOR_MS, ProbeTracker, UNREACHABLE_AFTER_MS } from '../../../src/arbiter/probe-tracker.ts';
+import { DEFAULT_POLICY } from '../../../src/model/policy.ts';
+import { candidate, ownedRanges, plannerInputOf } from './fixture.ts';
 
 const [owner, first, second] = [candidate('a1'), candidate('a2'), candidate('a3')];
 const allocs = [owner, first, second];

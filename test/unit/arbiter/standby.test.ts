@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { planAssignment, planDrain, planForcedRebalance, planRebalance } from '../../../src/arbiter/planner.js';
-import { DEFAULT_POLICY } from '../../../src/model/policy.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
-import { candidate, countsAfter, type Given, ownedRanges, incarnation, plannerInputOf, showMoves } from './fixture.js';
+import { planAssignment, planDrain, planForcedRebalance, planRebalance } from '../../../src/arbiter/planner.ts';
+import { DEFAULT_POLICY } from '../../../src/model/policy.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
+import { candidate, countsAfter, type Given, ownedRanges, incarnation, plannerInputOf, showMoves } from './fixture.ts';
 
 const all = [candidate('p1'), candidate('p2'), candidate('s1'), candidate('s2')];
 const [P, Q, S, T] = all as [(typeof all)[0], (typeof all)[0], (typeof all)[0], (typeof all)[0]];

@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import type { Candidate, OwnedRange } from '../../../src/arbiter/cluster-view.js';
-import { nextStep, planForcedRebalance, planRebalance } from '../../../src/arbiter/planner.js';
-import { DEFAULT_POLICY, type Policy } from '../../../src/model/policy.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
-import { candidate, type Given, ownedRanges, plannerInputOf, showMoves } from './fixture.js';
+import type { Candidate, OwnedRange } from '../../../src/arbiter/cluster-view.ts';
+import { nextStep, planForcedRebalance, planRebalance } from '../../../src/arbiter/planner.ts';
+import { DEFAULT_POLICY, type Policy } from '../../../src/model/policy.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
+import { candidate, type Given, ownedRanges, plannerInputOf, showMoves } from './fixture.ts';
 
 const [A, B, C] = [candidate('a'), candidate('b'), candidate('c')];
 const [a, b, c] = [A.incarnation, B.incarnation, C.incarnation];

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { assert, InvariantError, unreachable } from '../../../src/base/assert.js';
-import { SeqError } from '../../../src/base/errors.js';
+import { assert, InvariantError, unreachable } from '../../../src/base/assert.ts';
+import { SeqError } from '../../../src/base/errors.ts';
 
 describe('assert', () => {
   it('throws an InvariantError with the given message if the condition is false', () => {

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { AttemptErrors } from '../../../src/base/attempt-errors.js';
-import { SeqError } from '../../../src/base/errors.js';
+import { AttemptErrors } from '../../../src/base/attempt-errors.ts';
+import { SeqError } from '../../../src/base/errors.ts';
 
 describe('AttemptErrors', () => {
   const rows: [string, string[], string][] = [

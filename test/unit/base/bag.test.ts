@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { Bag } from '../../../src/base/bag.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
+import { Bag } from '../../../src/base/bag.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
 
 describe('Bag', () => {
   it('holds the same items as a Set through random moves, deletions and takes', () => {

@@ -1,8 +1,8 @@
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { expect } from 'chai';
-import { Canceller, SharedAbort } from '../../../src/base/cancellation.js';
-import { nextTurn } from '../../harness/until.js';
+import { Canceller, SharedAbort } from '../../../src/base/cancellation.ts';
+import { nextTurn } from '../../harness/until.ts';
 
 describe('Canceller', () => {
   it('calls each handler once in registration order, and keeps the first abort reason', () => {

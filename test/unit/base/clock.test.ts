@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { afterLong, every, sleep, systemClock, TIMER_MAX_MS } from '../../../src/base/clock.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+import { afterLong, every, sleep, systemClock, TIMER_MAX_MS } from '../../../src/base/clock.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 const DAY_MS = 24 * 3_600_000;
 

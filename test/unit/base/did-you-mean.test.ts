@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { closest, unknownCommand, unknownFlag } from '../../../src/base/did-you-mean.js';
+import { closest, unknownCommand, unknownFlag } from '../../../src/base/did-you-mean.ts';
 
 const COMMANDS = ['dev', 'start', 'seq', 'cluster', 'route', 'version'];
 

@@ -3,10 +3,10 @@ import { syncBuiltinESMExports } from 'node:module';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { createFileSync, replaceFileSync, writeFileDurably } from '../../../src/base/durable-file.js';
-import { messageOf } from '../../../src/base/errors.js';
-import { expectMode, onPlatform } from '../../harness/platform.js';
-import { leftUnsynced, onEachSync } from '../../harness/sync-record.js';
+import { createFileSync, replaceFileSync, writeFileDurably } from '../../../src/base/durable-file.ts';
+import { messageOf } from '../../../src/base/errors.ts';
+import { expectMode, onPlatform } from '../../harness/platform.ts';
+import { leftUnsynced, onEachSync } from '../../harness/sync-record.ts';
 
 describe('durable files', () => {
   const { fsyncSync, linkSync, renameSync, writeFileSync } = fs;

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { formatAge, formatDuration, parseDurationMs } from '../../../src/base/duration.js';
-import { SeqError } from '../../../src/base/errors.js';
+import { formatAge, formatDuration, parseDurationMs } from '../../../src/base/duration.ts';
+import { SeqError } from '../../../src/base/errors.ts';
 
 describe('duration', () => {
   const rows: readonly [string, number][] = [

@@ -7,7 +7,7 @@ import {
   optional,
   SeqError,
   show,
-} from '../../../src/base/errors.js';
+} from '../../../src/base/errors.ts';
 
 describe('errors', () => {
   const codes = Object.keys(ERRORS) as ErrorCode[];

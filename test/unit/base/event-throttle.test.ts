@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { THROTTLE_INTERVAL_MS, EventThrottle } from '../../../src/base/observer.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+import { THROTTLE_INTERVAL_MS, EventThrottle } from '../../../src/base/observer.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 describe('EventThrottle', () => {
   let clock: VirtualClock;

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { GrowingTimeout } from '../../../src/base/growing-timeout.js';
+import { GrowingTimeout } from '../../../src/base/growing-timeout.ts';
 
 describe('GrowingTimeout', () => {
   it('doubles on each expiry after shortAttempts, up to maxMs', () => {

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { Histogram } from '../../../src/base/histogram.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
+import { Histogram } from '../../../src/base/histogram.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
 
 describe('histogram', () => {
   it('returns percentiles within 1 % of the exact value, from 1 us to a minute', () => {

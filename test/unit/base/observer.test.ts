@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { observeAll, observeTypes } from '../../../src/base/observer.js';
+import { observeAll, observeTypes } from '../../../src/base/observer.ts';
 
 type Event = { readonly type: 'raised'; readonly to: number } | { readonly type: 'lost' };
 

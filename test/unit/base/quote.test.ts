@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import * as fc from 'fast-check';
-import { quote, quoteIfNeeded, quoteName } from '../../../src/base/quote.js';
+import { quote, quoteIfNeeded, quoteName } from '../../../src/base/quote.ts';
 
 describe('quote', () => {
   for (const [what, text, shown] of [

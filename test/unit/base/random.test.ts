@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { backoffMs, fraction, systemRandom } from '../../../src/base/random.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
+import { backoffMs, fraction, systemRandom } from '../../../src/base/random.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
 
 describe('random', () => {
   for (const [name, random] of [

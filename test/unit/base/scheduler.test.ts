@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { FairQueue, UNCHARGED_MS } from '../../../src/base/scheduler.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
-import { nextTurn } from '../../harness/until.js';
+import { FairQueue, UNCHARGED_MS } from '../../../src/base/scheduler.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { nextTurn } from '../../harness/until.ts';
 
 describe('FairQueue, with flows and a time budget', () => {
   it('runs one task per turn, round-robin across flows and in order within a flow', () => {

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { type Holder, Shares } from '../../../src/base/shares.js';
+import { type Holder, Shares } from '../../../src/base/shares.ts';
 
 const TOTAL = 16_000;
 const connection = (port: number, address = '10.0.0.1'): Holder => ({

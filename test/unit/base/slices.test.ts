@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { inSlices, SLICE_MS } from '../../../src/base/slices.js';
+import { inSlices, SLICE_MS } from '../../../src/base/slices.ts';
 
 describe('inSlices', () => {
   /** Two steps fill a slice. */

@@ -2,8 +2,8 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { SeqError, refusalOf } from '../../../src/base/errors.js';
-import { decodeChunks, decodeText, readTextFile } from '../../../src/base/text-file.js';
+import { SeqError, refusalOf } from '../../../src/base/errors.ts';
+import { decodeChunks, decodeText, readTextFile } from '../../../src/base/text-file.ts';
 import { Readable } from 'node:stream';
 
 const TEXT = 'uid,seq\n42,5000 für 張\n\n7,1\n';

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { COARSE_MS, EXACT_TIMERS_MAX, FIRED_PER_TURN, Timetable } from '../../../src/base/timetable.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+import { COARSE_MS, EXACT_TIMERS_MAX, FIRED_PER_TURN, Timetable } from '../../../src/base/timetable.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 describe('Timetable', () => {
   function start(delaysMs: number[]) {

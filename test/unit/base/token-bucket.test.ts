@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { TokenBucket } from '../../../src/base/token-bucket.js';
+import { TokenBucket } from '../../../src/base/token-bucket.ts';
 
 describe('TokenBucket', () => {
   it('allows a full burst immediately, and then refills over time', () => {

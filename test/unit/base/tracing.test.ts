@@ -13,9 +13,9 @@ import {
   SimpleSpanProcessor,
 } from '@opentelemetry/sdk-trace-node';
 import { expect } from 'chai';
-import { every, systemClock } from '../../../src/base/clock.js';
-import { withoutContext, onTracingFailure, Tracing } from '../../../src/base/tracing.js';
-import { untilTrue } from '../../harness/until.js';
+import { every, systemClock } from '../../../src/base/clock.ts';
+import { withoutContext, onTracingFailure, Tracing } from '../../../src/base/tracing.ts';
+import { untilTrue } from '../../harness/until.ts';
 
 const TRACE = '0af7651916cd43dd8448eb211c80319c';
 const SPAN = 'b7ad6b7169203331';

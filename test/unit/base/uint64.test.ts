@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { highOf, lowOf, toBigInt } from '../../../src/base/uint64.js';
+import { highOf, lowOf, toBigInt } from '../../../src/base/uint64.ts';
 
 describe('uint64', () => {
   it('splits and joins like bigint arithmetic, also once V8 has optimised it', () => {

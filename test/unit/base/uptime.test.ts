@@ -1,9 +1,9 @@
 import { uptime } from 'node:os';
 import { expect } from 'chai';
-import { ClockReader, type Instant, parseUptimeMs, systemClock } from '../../../src/base/clock.js';
-import { clockJumps } from '../../../src/model/clock-jump.js';
-import { longestMs, shortestMs } from '../../../src/model/lease.js';
-import { skip } from '../../harness/skip.js';
+import { ClockReader, type Instant, parseUptimeMs, systemClock } from '../../../src/base/clock.ts';
+import { clockJumps } from '../../../src/model/clock-jump.ts';
+import { longestMs, shortestMs } from '../../../src/model/lease.ts';
+import { skip } from '../../harness/skip.ts';
 
 class Machine {
   monoMs = 1_000;

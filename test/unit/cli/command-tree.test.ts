@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { locate } from '../../../src/cli/command-tree.js';
-import { chooseCommand } from '../../../src/cli/program.js';
-import { processTerminal } from '../../../src/cli/print/terminal.js';
+import { locate } from '../../../src/cli/command-tree.ts';
+import { chooseCommand } from '../../../src/cli/program.ts';
+import { processTerminal } from '../../../src/cli/print/terminal.ts';
 
 describe('locate', () => {
   for (const [line, path] of [

@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { runListingScripts } from '../../harness/processes/loaded-scripts.js';
-import { projectRoot } from '../../harness/project-root.js';
+import { runListingScripts } from '../../harness/processes/loaded-scripts.ts';
+import { projectRoot } from '../../harness/project-root.ts';
 
 const HEAVY_PACKAGES = [
   '@grpc/grpc-js',

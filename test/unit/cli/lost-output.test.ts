@@ -2,8 +2,8 @@ import { spawnSync } from 'node:child_process';
 import { closeSync, existsSync, openSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { projectRoot } from '../../harness/project-root.js';
-import { skip } from '../../harness/skip.js';
+import { projectRoot } from '../../harness/project-root.ts';
+import { skip } from '../../harness/skip.ts';
 
 /** A device that takes nothing, as a full disk does. Linux has it. */
 const FULL = '/dev/full';

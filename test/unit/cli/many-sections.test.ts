@@ -1,13 +1,13 @@
 import { expect } from 'chai';
-import { renderTable } from '../../../src/cli/print/table.js';
-import { progressOf } from '../../../src/cli/print/placement-rows.js';
-import { fetchSections } from '../../../src/cli/connect/session.js';
-import type { StoreFinder } from '../../../src/admin/store-finder.js';
-import { systemClock } from '../../../src/base/clock.js';
-import type { ListSectionsRequest, ListSectionsResponse } from '../../../src/rpc/gen/seqsvr/v1/placement.js';
-import type { Handlers } from '../../../src/rpc/server/service.js';
-import { placementService, RANGES_PER_PAGE } from '../../../src/store/api/placement-service.js';
-import { ScaledSet } from '../../harness/fixtures/full-set.js';
+import { renderTable } from '../../../src/cli/print/table.ts';
+import { progressOf } from '../../../src/cli/print/placement-rows.ts';
+import { fetchSections } from '../../../src/cli/connect/session.ts';
+import type { StoreFinder } from '../../../src/admin/store-finder.ts';
+import { systemClock } from '../../../src/base/clock.ts';
+import type { ListSectionsRequest, ListSectionsResponse } from '../../../src/rpc/gen/seqsvr/v1/placement.ts';
+import type { Handlers } from '../../../src/rpc/server/service.ts';
+import { placementService, RANGES_PER_PAGE } from '../../../src/store/api/placement-service.ts';
+import { ScaledSet } from '../../harness/fixtures/full-set.ts';
 
 describe('seqctl with many sections in use', () => {
   it('reads the sections in pages that add up to the whole list', async () => {

@@ -4,15 +4,15 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { parse } from 'yaml';
-import { systemClock } from '../../../src/base/clock.js';
-import { COMMANDS } from '../../harness/interfaces/commands.js';
-import { scaled } from '../../harness/slowdown.js';
+import { systemClock } from '../../../src/base/clock.ts';
+import { COMMANDS } from '../../harness/interfaces/commands.ts';
+import { scaled } from '../../harness/slowdown.ts';
 
 async function run(...args: string[]) {
   let out = '';
   let talk = '';
   // Imported as the program imports its commands, so that both have the same SeqError, whatever loads the tests.
-  const { runProgram } = await import('../../../src/cli/program.js');
+  const { runProgram } = await import('../../../src/cli/program.ts');
   const output = { out: (text: string) => void (out += text), talk: (line: string) => void (talk += `${line}\n`) };
   const code = await runProgram(args, { name: 'seqctl', output });
   return { code, out, talk };
@@ -375,7 +375,7 @@ describe('program', () => {
     process.env['SEQSVR_SOMETHING_ELSE'] = '1';
     try {
       const options = ['route', 'show', '--timeout', '50ms'];
-      const { CONNECTION_OPTIONS, fromEnv, parseConnection } = await import('../../../src/cli/connect/connection.js');
+      const { CONNECTION_OPTIONS, fromEnv, parseConnection } = await import('../../../src/cli/connect/connection.ts');
       // Read when a command runs, not when the module is loaded, which was before this test.
       expect(parseConnection({}).endpoints).to.deep.equal(['127.0.0.1:2']);
       expect(parseConnection({ endpoints: 'h:1' }).endpoints).to.deep.equal(['h:1']);

@@ -1,5 +1,5 @@
-import type { Clock } from '../../../src/base/clock.js';
-import type { VirtualClock } from '../../harness/virtual-clock.js';
+import type { Clock } from '../../../src/base/clock.ts';
+import type { VirtualClock } from '../../harness/virtual-clock.ts';
 
 const TURN_MS = 0.25;
 

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../src/base/errors.js';
-import { SET_CALLS_IN_FLIGHT_MAX } from '../../../src/client/options.js';
-import { ScriptedCluster } from './scripted-cluster.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import { SET_CALLS_IN_FLIGHT_MAX } from '../../../src/client/options.ts';
+import { ScriptedCluster } from './scripted-cluster.ts';
 
 describe('advance()', () => {
   let cluster: ScriptedCluster;

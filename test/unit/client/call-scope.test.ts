@@ -1,9 +1,9 @@
 import { getEventListeners } from 'node:events';
 import { expect } from 'chai';
-import type { Canceller } from '../../../src/base/cancellation.js';
-import { SeqError } from '../../../src/base/errors.js';
-import { ATTEMPT_MAX_MS, CallScope } from '../../../src/client/retry.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+import type { Canceller } from '../../../src/base/cancellation.ts';
+import { SeqError } from '../../../src/base/errors.ts';
+import { ATTEMPT_MAX_MS, CallScope } from '../../../src/client/retry.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 describe('client/call-scope', () => {
   it('stops with TIMEOUT after timeoutMs', () => {

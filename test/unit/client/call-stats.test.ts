@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../src/base/errors.js';
-import { DURATION_BUCKETS } from '../../../src/base/histogram.js';
-import { ClientStats } from '../../../src/client/metrics.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import { DURATION_BUCKETS } from '../../../src/base/histogram.ts';
+import { ClientStats } from '../../../src/client/metrics.ts';
 
 describe('ClientStats', () => {
   it('counts calls by method and result code', () => {

@@ -1,15 +1,15 @@
 import { expect } from 'chai';
-import { type ErrorCode, SeqError, type SeqErrorOptions } from '../../../src/base/errors.js';
-import { ClientStats } from '../../../src/client/metrics.js';
-import { ATTEMPT_MAX_MS, callOwner, CallScope, type CallDependencies } from '../../../src/client/retry.js';
-import { RoutingCache } from '../../../src/client/routing/table.js';
-import { WaitingCalls } from '../../../src/client/waiting-calls.js';
-import { parseUid } from '../../../src/model/ids.js';
-import type { ChannelCallOptions } from '../../../src/rpc/client/channel.js';
-import { expectIdle } from '../../harness/idle.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
-import { tableOf } from './tables.js';
+import { type ErrorCode, SeqError, type SeqErrorOptions } from '../../../src/base/errors.ts';
+import { ClientStats } from '../../../src/client/metrics.ts';
+import { ATTEMPT_MAX_MS, callOwner, CallScope, type CallDependencies } from '../../../src/client/retry.ts';
+import { RoutingCache } from '../../../src/client/routing/table.ts';
+import { WaitingCalls } from '../../../src/client/waiting-calls.ts';
+import { parseUid } from '../../../src/model/ids.ts';
+import type { ChannelCallOptions } from '../../../src/rpc/client/channel.ts';
+import { expectIdle } from '../../harness/idle.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { tableOf } from './tables.ts';
 
 const UID = parseUid(5);
 

@@ -1,8 +1,8 @@
 import { getEventListeners } from 'node:events';
 import { expect } from 'chai';
-import { FRAMES_IN_FLIGHT, HOLD_MAX_MS } from '../../../src/client/transport/stream.js';
-import { expectIdle } from '../../harness/idle.js';
-import { ScriptedCluster } from './scripted-cluster.js';
+import { FRAMES_IN_FLIGHT, HOLD_MAX_MS } from '../../../src/client/transport/stream.ts';
+import { expectIdle } from '../../harness/idle.ts';
+import { ScriptedCluster } from './scripted-cluster.ts';
 
 describe('SeqClient call handling', () => {
   let cluster: ScriptedCluster;

@@ -1,14 +1,14 @@
 import { createConnection, createServer, type Server, type Socket } from 'node:net';
 import { expect } from 'chai';
-import { SeqClient, type SeqClientEvents, type SeqError } from '../../../src/client/client.js';
-import { CALLS_IN_FLIGHT_MAX } from '../../../src/client/options.js';
-import { WHOLE_TABLE_EVERY } from '../../../src/client/routing/route-refresh.js';
-import { MemorySeqServer } from '../../../src/client/testing.js';
-import type { RoutingTable } from '../../../src/model/routing.js';
-import { expectIdle } from '../../harness/idle.js';
-import { SkippingClock } from '../../harness/skipping-clock.js';
-import { untilTrue } from '../../harness/until.js';
-import { tableOf } from './tables.js';
+import { SeqClient, type SeqClientEvents, type SeqError } from '../../../src/client/client.ts';
+import { CALLS_IN_FLIGHT_MAX } from '../../../src/client/options.ts';
+import { WHOLE_TABLE_EVERY } from '../../../src/client/routing/route-refresh.ts';
+import { MemorySeqServer } from '../../../src/client/testing.ts';
+import type { RoutingTable } from '../../../src/model/routing.ts';
+import { expectIdle } from '../../harness/idle.ts';
+import { SkippingClock } from '../../harness/skipping-clock.ts';
+import { untilTrue } from '../../harness/until.ts';
+import { tableOf } from './tables.ts';
 
 /** Nothing listens on port 1 of this machine. */
 const DEAD = '127.0.0.1:1';

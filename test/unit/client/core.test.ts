@@ -1,10 +1,10 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../src/base/errors.js';
-import { sharedCore } from '../../../src/gateway/backend.js';
-import { makeKeySlots } from '../../../src/model/keys.js';
-import { errorToDetail } from '../../../src/rpc/status.js';
-import { expectIdle } from '../../harness/idle.js';
-import { ScriptedCluster } from './scripted-cluster.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import { sharedCore } from '../../../src/gateway/backend.ts';
+import { makeKeySlots } from '../../../src/model/keys.ts';
+import { errorToDetail } from '../../../src/rpc/status.ts';
+import { expectIdle } from '../../harness/idle.ts';
+import { ScriptedCluster } from './scripted-cluster.ts';
 
 describe("the client's core", () => {
   it('sends all keys of nextOfEach() in one frame, but retries and counts them separately', async () => {

@@ -1,14 +1,14 @@
 import { expect } from 'chai';
-import { sleep } from '../../../src/base/clock.js';
-import type { MonotonicityViolation } from '../../../src/client/client.js';
-import { WRITE_ROUNDS_MAX } from '../../../src/client/writing/writer.js';
-import { toEpoch } from '../../../src/model/ids.js';
-import { makeKeySlots } from '../../../src/model/keys.js';
-import type { RoutingTable } from '../../../src/model/routing.js';
-import { OP_KIND, RESULT_KIND } from '../../../src/rpc/codec/exchange.js';
-import { expectIdle } from '../../harness/idle.js';
-import { type Result, ScriptedCluster } from './scripted-cluster.js';
-import { tableOf } from './tables.js';
+import { sleep } from '../../../src/base/clock.ts';
+import type { MonotonicityViolation } from '../../../src/client/client.ts';
+import { WRITE_ROUNDS_MAX } from '../../../src/client/writing/writer.ts';
+import { toEpoch } from '../../../src/model/ids.ts';
+import { makeKeySlots } from '../../../src/model/keys.ts';
+import type { RoutingTable } from '../../../src/model/routing.ts';
+import { OP_KIND, RESULT_KIND } from '../../../src/rpc/codec/exchange.ts';
+import { expectIdle } from '../../harness/idle.ts';
+import { type Result, ScriptedCluster } from './scripted-cluster.ts';
+import { tableOf } from './tables.ts';
 
 describe('client/counter', () => {
   let cluster: ScriptedCluster;

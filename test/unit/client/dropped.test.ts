@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { MemorySeqServer } from '../../../src/client/testing.js';
-import { run } from '../../harness/processes/run.js';
+import { MemorySeqServer } from '../../../src/client/testing.ts';
+import { run } from '../../harness/processes/run.ts';
 
 /** Prints the storages and the sockets that are left of 50 dropped clients, with a minute shortened to 60 ms. */
 const APPLICATION = `

@@ -4,10 +4,10 @@ import { createServer } from 'node:http';
 import type { AddressInfo, Socket } from 'node:net';
 import { inspect } from 'node:util';
 import { expect } from 'chai';
-import { SeqClient, type SeqError } from '../../../src/client/client.js';
-import { MemorySeqServer } from '../../../src/client/testing.js';
-import { expectIdle } from '../../harness/idle.js';
-import { ScriptedCluster } from './scripted-cluster.js';
+import { SeqClient, type SeqError } from '../../../src/client/client.ts';
+import { MemorySeqServer } from '../../../src/client/testing.ts';
+import { expectIdle } from '../../harness/idle.ts';
+import { ScriptedCluster } from './scripted-cluster.ts';
 
 describe('SeqClient at startup', () => {
   it('warns once within 1 s if the cluster is down, then fails with a one-line TIMEOUT', async () => {

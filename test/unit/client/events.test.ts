@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { Emitter } from '../../../src/client/events.js';
+import { Emitter } from '../../../src/client/events.ts';
 
 describe('client/events', () => {
   it('calls the handlers of an event asynchronously, until they unsubscribe', async () => {

@@ -1,8 +1,8 @@
 import { EventEmitter } from 'node:events';
-import type { SeqError } from '../../../src/base/errors.js';
-import type { ChannelSource } from '../../../src/client/transport/attempt.js';
-import { exchangeMethod } from '../../../src/rpc/codec/exchange.js';
-import { OpsFrame, OpsReply } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
+import type { SeqError } from '../../../src/base/errors.ts';
+import type { ChannelSource } from '../../../src/client/transport/attempt.ts';
+import { exchangeMethod } from '../../../src/rpc/codec/exchange.ts';
+import { OpsFrame, OpsReply } from '../../../src/rpc/gen/seqsvr/v1/seq.ts';
 
 /** The client's end of an Exchange stream that nobody but the test is at the other end of. */
 export class FakeStream extends EventEmitter {

@@ -4,17 +4,17 @@ import {
   SeqClient,
   type SeqClientMetrics,
   type SeqClientOptions,
-} from '../../../src/client/client.js';
-import { MemorySeqServer } from '../../../src/client/testing.js';
-import { tableToWire } from '../../../src/rpc/codec/model.js';
-import type { OpsFrame } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import type { Transport } from '../../../src/rpc/transport.js';
-import { expectIdle } from '../../harness/idle.js';
-import { SkippingClock } from '../../harness/skipping-clock.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
-import { untilTrue } from '../../harness/until.js';
-import { fakeChannels, type FakeStream } from './fake-stream.js';
-import { tableOf } from './tables.js';
+} from '../../../src/client/client.ts';
+import { MemorySeqServer } from '../../../src/client/testing.ts';
+import { tableToWire } from '../../../src/rpc/codec/model.ts';
+import type { OpsFrame } from '../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import type { Transport } from '../../../src/rpc/transport.ts';
+import { expectIdle } from '../../harness/idle.ts';
+import { SkippingClock } from '../../harness/skipping-clock.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { untilTrue } from '../../harness/until.ts';
+import { fakeChannels, type FakeStream } from './fake-stream.ts';
+import { tableOf } from './tables.ts';
 
 describe('client/client, metrics', () => {
   it('counts each call once by method and code, and retries by reason', async () => {

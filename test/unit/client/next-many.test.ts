@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../src/base/errors.js';
-import { BatchCall } from '../../../src/client/retry-policy.js';
-import { parseUid, type Seq } from '../../../src/model/ids.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import { BatchCall } from '../../../src/client/retry-policy.ts';
+import { parseUid, type Seq } from '../../../src/model/ids.ts';
 
 const byParity = (uid: bigint | string): string => (BigInt(uid) % 2n === 0n ? 'even:1' : 'odd:1');
 

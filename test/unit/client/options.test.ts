@@ -1,6 +1,6 @@
 import { inspect } from 'node:util';
 import { expect } from 'chai';
-import { parseCallOptions, parseClientOptions, parseUids } from '../../../src/client/options.js';
+import { parseCallOptions, parseClientOptions, parseUids } from '../../../src/client/options.ts';
 
 const ENDPOINTS = ['127.0.0.1:7070'];
 const DEFAULTS = { timeoutMs: 700, strict: false };

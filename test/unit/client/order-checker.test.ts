@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { highOf, lowOf } from '../../../src/base/uint64.js';
-import { OrderChecker, type MonotonicityViolation, EVICT_AFTER_MISSES } from '../../../src/client/order-checker.js';
+import { highOf, lowOf } from '../../../src/base/uint64.ts';
+import { OrderChecker, type MonotonicityViolation, EVICT_AFTER_MISSES } from '../../../src/client/order-checker.ts';
 
 describe('OrderChecker', () => {
   let fixture: Fixture;

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { type ErrorCode, SeqError, type SeqErrorOptions } from '../../../src/base/errors.js';
-import { RetryPolicy, REDIRECTS_MAX, CallFailures } from '../../../src/client/retry-policy.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
+import { type ErrorCode, SeqError, type SeqErrorOptions } from '../../../src/base/errors.ts';
+import { RetryPolicy, REDIRECTS_MAX, CallFailures } from '../../../src/client/retry-policy.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
 
 const RETRY = { maxAttempts: 32, baseMs: 10, maxMs: 500 };
 const PLENTY_MS = 60_000;

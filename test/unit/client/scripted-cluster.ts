@@ -1,8 +1,8 @@
 import { EventEmitter } from 'node:events';
-import { SeqClient, type SeqClientOptions, SeqError } from '../../../src/client/client.js';
-import type { RecentRange } from '../../../src/model/recent.js';
-import type { RoutingTable } from '../../../src/model/routing.js';
-import { tableToWire } from '../../../src/rpc/codec/model.js';
+import { SeqClient, type SeqClientOptions, SeqError } from '../../../src/client/client.ts';
+import type { RecentRange } from '../../../src/model/recent.ts';
+import type { RoutingTable } from '../../../src/model/routing.ts';
+import { tableToWire } from '../../../src/rpc/codec/model.ts';
 import type {
   GetRouteRequest,
   OpsFrame,
@@ -10,14 +10,14 @@ import type {
   WatchCountersResponse,
   WatchedCounter,
   WatchEvent,
-} from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import type { ErrorDetail } from '../../../src/rpc/gen/seqsvr/v1/common.js';
-import type { CallTarget } from '../../../src/rpc/misdirected.js';
-import type { Transport } from '../../../src/rpc/transport.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
-import { FakeStream } from './fake-stream.js';
-import { tableOf } from './tables.js';
+} from '../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import type { ErrorDetail } from '../../../src/rpc/gen/seqsvr/v1/common.ts';
+import type { CallTarget } from '../../../src/rpc/misdirected.ts';
+import type { Transport } from '../../../src/rpc/transport.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { FakeStream } from './fake-stream.ts';
+import { tableOf } from './tables.ts';
 
 export interface SeenOp {
   readonly address: string;

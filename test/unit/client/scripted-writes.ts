@@ -1,7 +1,7 @@
-import { sleep } from '../../../src/base/clock.js';
-import type { SeqClientOptions, StoreRecord, WriteOptions } from '../../../src/client/client.js';
-import { OP_KIND, RESULT_KIND } from '../../../src/rpc/codec/exchange.js';
-import { ScriptedCluster } from './scripted-cluster.js';
+import { sleep } from '../../../src/base/clock.ts';
+import type { SeqClientOptions, StoreRecord, WriteOptions } from '../../../src/client/client.ts';
+import { OP_KIND, RESULT_KIND } from '../../../src/rpc/codec/exchange.ts';
+import { ScriptedCluster } from './scripted-cluster.ts';
 
 export const WRITE_TIMEOUT_MS = 10_000;
 

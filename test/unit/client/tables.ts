@@ -1,5 +1,5 @@
-import { parseAllocId, toEpoch } from '../../../src/model/ids.js';
-import type { RoutingTable } from '../../../src/model/routing.js';
+import { parseAllocId, toEpoch } from '../../../src/model/ids.ts';
+import type { RoutingTable } from '../../../src/model/routing.ts';
 
 /** A table over uids 0..999 in ten sections of 100; `owners` are addresses, one per section; '' leaves one unowned. */
 export function tableOf(version: number, owners: readonly string[], generation = 7): RoutingTable {

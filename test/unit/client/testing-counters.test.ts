@@ -1,12 +1,12 @@
 import { expect } from 'chai';
-import { systemClock } from '../../../src/base/clock.js';
-import { SeqClient } from '../../../src/client/client.js';
-import { MemorySeqServer } from '../../../src/client/testing.js';
-import { GrpcChannel } from '../../../src/rpc/client/channel.js';
-import { SeqServiceService as Service, SettleOutcome } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { expectIdle } from '../../harness/idle.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
-import { nextTurn, untilTrue } from '../../harness/until.js';
+import { systemClock } from '../../../src/base/clock.ts';
+import { SeqClient } from '../../../src/client/client.ts';
+import { MemorySeqServer } from '../../../src/client/testing.ts';
+import { GrpcChannel } from '../../../src/rpc/client/channel.ts';
+import { SeqServiceService as Service, SettleOutcome } from '../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import { expectIdle } from '../../harness/idle.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { nextTurn, untilTrue } from '../../harness/until.ts';
 
 describe('counters on a MemorySeqServer', () => {
   let server: MemorySeqServer;

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { SeqClient, type SeqError } from '../../../src/client/client.js';
-import { MemorySeqServer, type MemorySeqServerOptions } from '../../../src/client/testing.js';
-import { untilTrue } from '../../harness/until.js';
+import { SeqClient, type SeqError } from '../../../src/client/client.ts';
+import { MemorySeqServer, type MemorySeqServerOptions } from '../../../src/client/testing.ts';
+import { untilTrue } from '../../harness/until.ts';
 
 describe('MemorySeqServer', () => {
   it('serves on a free port of loopback and counts the calls', async () => {

@@ -1,21 +1,21 @@
 import { expect } from 'chai';
-import { RESULT_KIND } from '../../../src/rpc/codec/exchange.js';
-import { sleep } from '../../../src/base/clock.js';
-import { SeqError } from '../../../src/base/errors.js';
-import type { SeqClientOptions } from '../../../src/client/client.js';
-import { SET_CALLS_WAITING_MAX } from '../../../src/client/options.js';
-import { RESUMED_PER_TURN, ROUTE_POLL_MS, WaitingCalls } from '../../../src/client/waiting-calls.js';
-import { CallScope } from '../../../src/client/retry.js';
-import { RouteRefresh } from '../../../src/client/routing/route-refresh.js';
-import { NEXT } from '../../../src/client/transport/operations.js';
-import { sharedCore } from '../../../src/gateway/backend.js';
-import { floorRefusal } from '../../../src/model/operation.js';
-import { errorToDetail } from '../../../src/rpc/status.js';
-import { expectIdle } from '../../harness/idle.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
-import { type Result, ScriptedCluster } from './scripted-cluster.js';
-import { tableOf } from './tables.js';
+import { RESULT_KIND } from '../../../src/rpc/codec/exchange.ts';
+import { sleep } from '../../../src/base/clock.ts';
+import { SeqError } from '../../../src/base/errors.ts';
+import type { SeqClientOptions } from '../../../src/client/client.ts';
+import { SET_CALLS_WAITING_MAX } from '../../../src/client/options.ts';
+import { RESUMED_PER_TURN, ROUTE_POLL_MS, WaitingCalls } from '../../../src/client/waiting-calls.ts';
+import { CallScope } from '../../../src/client/retry.ts';
+import { RouteRefresh } from '../../../src/client/routing/route-refresh.ts';
+import { NEXT } from '../../../src/client/transport/operations.ts';
+import { sharedCore } from '../../../src/gateway/backend.ts';
+import { floorRefusal } from '../../../src/model/operation.ts';
+import { errorToDetail } from '../../../src/rpc/status.ts';
+import { expectIdle } from '../../harness/idle.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { type Result, ScriptedCluster } from './scripted-cluster.ts';
+import { tableOf } from './tables.ts';
 
 const refusal = (message: string): Result => ({
   seq: 0n,

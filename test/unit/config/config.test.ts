@@ -1,9 +1,9 @@
 import { readFileSync } from 'node:fs';
 import { expect } from 'chai';
-import { DEFAULT_ADVANCE_LIMITS } from '../../../src/alloc/api/limits.js';
-import { SeqError } from '../../../src/base/errors.js';
-import { type AllocConfig, loadConfig, parseConfig, type StoreConfig } from '../../../src/config/config.js';
-import { CONFIG_SCHEMAS } from '../../../src/config/schema.js';
+import { DEFAULT_ADVANCE_LIMITS } from '../../../src/alloc/api/limits.ts';
+import { SeqError } from '../../../src/base/errors.ts';
+import { type AllocConfig, loadConfig, parseConfig, type StoreConfig } from '../../../src/config/config.ts';
+import { CONFIG_SCHEMAS } from '../../../src/config/schema.ts';
 
 const CLUSTER = '0123456789abcdef0123456789abcdef';
 const STORE = `

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { examineConfig } from '../../../src/config/config.js';
-import { ConfigDocument, formatProblem, SETTINGS_CHARS_MAX } from '../../../src/config/document.js';
+import { examineConfig } from '../../../src/config/config.ts';
+import { ConfigDocument, formatProblem, SETTINGS_CHARS_MAX } from '../../../src/config/document.ts';
 
 const STORE = `# a store
 role: store

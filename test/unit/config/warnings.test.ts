@@ -1,10 +1,10 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { type AllocConfig, examineConfig, type StoreConfig } from '../../../src/config/config.js';
-import { formatProblem } from '../../../src/config/document.js';
-import { pathsBelow } from '../../harness/platform.js';
-import { projectRoot } from '../../harness/project-root.js';
+import { type AllocConfig, examineConfig, type StoreConfig } from '../../../src/config/config.ts';
+import { formatProblem } from '../../../src/config/document.ts';
+import { pathsBelow } from '../../harness/platform.ts';
+import { projectRoot } from '../../harness/project-root.ts';
 
 const STORE: Readonly<Record<string, string>> = {
   role: 'store',

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { type AllocConfig, parseConfig } from '../../../src/config/config.js';
-import { workerConfig } from '../../../src/config/workers.js';
+import { type AllocConfig, parseConfig } from '../../../src/config/config.ts';
+import { workerConfig } from '../../../src/config/workers.ts';
 
 const CONFIG = parseConfig(
   'insecure: true\nrole: alloc\nname: host-1\nlisten: 0.0.0.0:7091\n' +

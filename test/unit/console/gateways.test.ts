@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { FORGET_AFTER_MS, GatewayList, GATEWAYS_MAX, SILENT_AFTER_MS } from '../../../src/console/gateways.js';
-import type { GatewayStatus } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+import { FORGET_AFTER_MS, GatewayList, GATEWAYS_MAX, SILENT_AFTER_MS } from '../../../src/console/gateways.ts';
+import type { GatewayStatus } from '../../../src/rpc/gen/seqsvr/v1/admin.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 const G1: GatewayStatus = {
   name: 'g1',

@@ -1,11 +1,11 @@
 import type { IncomingMessage } from 'node:http';
 import { expect } from 'chai';
-import { Canceller } from '../../../src/base/cancellation.js';
-import { ConsoleHandler } from '../../../src/console/handler.js';
-import { ROLES } from '../../../src/rpc/auth/access.js';
-import type { Identify } from '../../../src/telemetry/admin-server.js';
-import { DebugHandler } from '../../../src/telemetry/debug-handler.js';
-import { debugParts } from '../telemetry/debug-fixture.js';
+import { Canceller } from '../../../src/base/cancellation.ts';
+import { ConsoleHandler } from '../../../src/console/handler.ts';
+import { ROLES } from '../../../src/rpc/auth/access.ts';
+import type { Identify } from '../../../src/telemetry/admin-server.ts';
+import { DebugHandler } from '../../../src/telemetry/debug-handler.ts';
+import { debugParts } from '../telemetry/debug-fixture.ts';
 
 function requestOf(line: string, headers: object = {}): IncomingMessage {
   const [method, url] = line.split(' ');

@@ -2,14 +2,14 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { inspect } from 'node:util';
 import { expect } from 'chai';
-import { SeqError } from '../../../src/base/errors.js';
-import { topText } from '../../../src/cli/top/command.js';
-import { Monitor, type Overview } from '../../../src/console/overview.js';
-import { projectRoot } from '../../harness/project-root.js';
-import { expectIdle } from '../../harness/idle.js';
-import { errorOf } from '../rpc/fixture.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
-import { sampleOf, type SampleOptions } from '../../harness/fixtures/console.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import { topText } from '../../../src/cli/top/command.ts';
+import { Monitor, type Overview } from '../../../src/console/overview.ts';
+import { projectRoot } from '../../harness/project-root.ts';
+import { expectIdle } from '../../harness/idle.ts';
+import { errorOf } from '../rpc/fixture.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { sampleOf, type SampleOptions } from '../../harness/fixtures/console.ts';
 
 const ago = (ms: number): bigint => BigInt(new VirtualClock().wallMs() - ms);
 

@@ -2,13 +2,13 @@ import { once } from 'node:events';
 import { type ClientHttp2Stream, connect, type IncomingHttpHeaders } from 'node:http2';
 import { status } from '@grpc/grpc-js';
 import { expect } from 'chai';
-import { SeqError } from '../../../src/base/errors.js';
-import { SeqClient } from '../../../src/client/client.js';
-import { type Operation, OPERATIONS, type OperationType } from '../../../src/model/operation.js';
-import { PREFIX_BYTES, writeMessage } from '../../../src/rpc/message-reader.js';
-import { frameOf } from '../../harness/fixtures/exchange.js';
-import { type Answer, type Name, type Protocol, PROTOCOLS } from './protocols.js';
-import { LAST_UID, type Server, SERVERS } from './servers.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import { SeqClient } from '../../../src/client/client.ts';
+import { type Operation, OPERATIONS, type OperationType } from '../../../src/model/operation.ts';
+import { PREFIX_BYTES, writeMessage } from '../../../src/rpc/message-reader.ts';
+import { frameOf } from '../../harness/fixtures/exchange.ts';
+import { type Answer, type Name, type Protocol, PROTOCOLS } from './protocols.ts';
+import { LAST_UID, type Server, SERVERS } from './servers.ts';
 
 type WithoutCounter<Each> = Each extends unknown ? Omit<Each, 'counter'> : never;
 /** An operation, and the fields of its answer as text or the code of its error. */

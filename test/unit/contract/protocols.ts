@@ -1,17 +1,17 @@
 import type { MethodDefinition } from '@grpc/grpc-js';
-import { unreachable } from '../../../src/base/assert.js';
-import { systemClock as clock, sleep } from '../../../src/base/clock.js';
-import { type ErrorCode, SeqError } from '../../../src/base/errors.js';
-import { runProgram } from '../../../src/cli/program.js';
-import { SeqClient } from '../../../src/client/client.js';
-import type { Local } from '../../../src/gateway/backend.js';
-import { HttpGateway } from '../../../src/gateway/http/server.js';
-import { type ManyType, type Operation, type OperationOf, OPERATIONS } from '../../../src/model/operation.js';
-import { GrpcChannel } from '../../../src/rpc/client/channel.js';
-import { SeqServiceService, SettleOutcome } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { backendTo } from '../../harness/fixtures/backend.js';
-import { ask } from '../gateway/http/client.js';
-import { redis } from './redis.js';
+import { unreachable } from '../../../src/base/assert.ts';
+import { systemClock as clock, sleep } from '../../../src/base/clock.ts';
+import { type ErrorCode, SeqError } from '../../../src/base/errors.ts';
+import { runProgram } from '../../../src/cli/program.ts';
+import { SeqClient } from '../../../src/client/client.ts';
+import type { Local } from '../../../src/gateway/backend.ts';
+import { HttpGateway } from '../../../src/gateway/http/server.ts';
+import { type ManyType, type Operation, type OperationOf, OPERATIONS } from '../../../src/model/operation.ts';
+import { GrpcChannel } from '../../../src/rpc/client/channel.ts';
+import { SeqServiceService, SettleOutcome } from '../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import { backendTo } from '../../harness/fixtures/backend.ts';
+import { ask } from '../gateway/http/client.ts';
+import { redis } from './redis.ts';
 
 /** A uid or a key. */
 export type Name = bigint | string;

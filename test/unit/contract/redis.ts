@@ -1,14 +1,14 @@
-import { unreachable } from '../../../src/base/assert.js';
-import { systemClock as clock } from '../../../src/base/clock.js';
-import { type ErrorCode, SeqError } from '../../../src/base/errors.js';
-import type { Target } from '../../../src/client/routing/table.js';
-import type { Local } from '../../../src/gateway/backend.js';
-import { RedisGateway } from '../../../src/gateway/redis/server.js';
-import { formatTicket, parseTicket, type Ticket } from '../../../src/gateway/redis/ticket.js';
-import type { OperationOf } from '../../../src/model/operation.js';
-import { backendTo } from '../../harness/fixtures/backend.js';
-import { ReplyError, RespClient, type Word } from '../../harness/interfaces/resp.js';
-import type { Answer, Name, Protocol } from './protocols.js';
+import { unreachable } from '../../../src/base/assert.ts';
+import { systemClock as clock } from '../../../src/base/clock.ts';
+import { type ErrorCode, SeqError } from '../../../src/base/errors.ts';
+import type { Target } from '../../../src/client/routing/table.ts';
+import type { Local } from '../../../src/gateway/backend.ts';
+import { RedisGateway } from '../../../src/gateway/redis/server.ts';
+import { formatTicket, parseTicket, type Ticket } from '../../../src/gateway/redis/ticket.ts';
+import type { OperationOf } from '../../../src/model/operation.ts';
+import { backendTo } from '../../harness/fixtures/backend.ts';
+import { ReplyError, RespClient, type Word } from '../../harness/interfaces/resp.ts';
+import type { Answer, Name, Protocol } from './protocols.ts';
 
 const HOLD_MS = 15_000;
 

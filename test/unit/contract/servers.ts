@@ -1,12 +1,12 @@
-import { AllocServer } from '../../../src/alloc/server.js';
-import { systemClock as clock } from '../../../src/base/clock.js';
-import { systemRandom as random } from '../../../src/base/random.js';
-import { MemorySeqServer } from '../../../src/client/testing.js';
-import type { Local } from '../../../src/gateway/backend.js';
-import { makeKeySlots } from '../../../src/model/keys.js';
-import { FakeStore } from '../../harness/fixtures/fake-store.js';
-import { serveStore } from '../alloc/store-over-wire.js';
-import { startGateway } from '../gateway/role.js';
+import { AllocServer } from '../../../src/alloc/server.ts';
+import { systemClock as clock } from '../../../src/base/clock.ts';
+import { systemRandom as random } from '../../../src/base/random.ts';
+import { MemorySeqServer } from '../../../src/client/testing.ts';
+import type { Local } from '../../../src/gateway/backend.ts';
+import { makeKeySlots } from '../../../src/model/keys.ts';
+import { FakeStore } from '../../harness/fixtures/fake-store.ts';
+import { serveStore } from '../alloc/store-over-wire.ts';
+import { startGateway } from '../gateway/role.ts';
 
 /** Every server of the contract has the uids from 0 to this one, and key slots. */
 export const LAST_UID = 3_999n;

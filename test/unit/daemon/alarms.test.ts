@@ -2,9 +2,9 @@ import { chmodSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:f
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { bytesIn, DiskMonitor, DISK_CHECK_EVERY_MS, storeAlarms } from '../../../src/daemon/alarms.js';
-import { ActiveAlarms } from '../../../src/model/alarms.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+import { bytesIn, DiskMonitor, DISK_CHECK_EVERY_MS, storeAlarms } from '../../../src/daemon/alarms.ts';
+import { ActiveAlarms } from '../../../src/model/alarms.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 const GIB = 1_073_741_824;
 

@@ -1,12 +1,12 @@
 import { expect } from 'chai';
-import { systemClock } from '../../../src/base/clock.js';
-import { SeqError } from '../../../src/base/errors.js';
-import { arbiterPortOf, WINDOWS_PER_DECISION_MAX } from '../../../src/daemon/arbiter.js';
-import { toSectionId } from '../../../src/model/ids.js';
-import type { StoreNode } from '../../../src/store/node.js';
-import type { Command } from '../../../src/store/state/command.js';
-import { ScaledSet } from '../../harness/fixtures/full-set.js';
-import { INIT, raiseOf, run, TestReplica } from '../../harness/fixtures/store.js';
+import { systemClock } from '../../../src/base/clock.ts';
+import { SeqError } from '../../../src/base/errors.ts';
+import { arbiterPortOf, WINDOWS_PER_DECISION_MAX } from '../../../src/daemon/arbiter.ts';
+import { toSectionId } from '../../../src/model/ids.ts';
+import type { StoreNode } from '../../../src/store/node.ts';
+import type { Command } from '../../../src/store/state/command.ts';
+import { ScaledSet } from '../../harness/fixtures/full-set.ts';
+import { INIT, raiseOf, run, TestReplica } from '../../harness/fixtures/store.ts';
 
 const [A, B] = [run('a1'), run('a2')];
 

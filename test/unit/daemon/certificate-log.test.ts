@@ -2,15 +2,15 @@ import { X509Certificate } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { systemRandom as random } from '../../../src/base/random.js';
-import { expiryWarnings } from '../../../src/cli/cert/expiry-warnings.js';
-import { makeCa, makeLeaf } from '../../../src/cli/cert/x509.js';
-import { REJECTION_PERIOD_MS, REJECTIONS_MAX } from '../../../src/daemon/certificate-log.js';
-import { nodeSecurity } from '../../../src/daemon/security.js';
-import { RELOAD_EVERY_MS } from '../../../src/daemon/tls-files.js';
-import { lifetimeOf } from '../../../src/rpc/auth/expiry.js';
-import { makeScratch } from '../../harness/scratch.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+import { systemRandom as random } from '../../../src/base/random.ts';
+import { expiryWarnings } from '../../../src/cli/cert/expiry-warnings.ts';
+import { makeCa, makeLeaf } from '../../../src/cli/cert/x509.ts';
+import { REJECTION_PERIOD_MS, REJECTIONS_MAX } from '../../../src/daemon/certificate-log.ts';
+import { nodeSecurity } from '../../../src/daemon/security.ts';
+import { RELOAD_EVERY_MS } from '../../../src/daemon/tls-files.ts';
+import { lifetimeOf } from '../../../src/rpc/auth/expiry.ts';
+import { makeScratch } from '../../harness/scratch.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 const DAY_MS = 86_400_000;
 

@@ -1,14 +1,14 @@
 import { expect } from 'chai';
-import { sleep } from '../../../src/base/clock.js';
-import { PEER_WAIT_MS, serveCombined } from '../../../src/daemon/combined.js';
-import { RefusedError } from '../../../src/daemon/exit.js';
-import { STOP_LIMIT_MS, stopLimitsOf } from '../../../src/daemon/stop-limits.js';
-import type { StoreContext } from '../../../src/daemon/store.js';
-import type { StoreNode } from '../../../src/store/node.js';
-import { LogThreshold } from '../../../src/telemetry/log-level.js';
-import { createLog } from '../../../src/telemetry/log.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+import { sleep } from '../../../src/base/clock.ts';
+import { PEER_WAIT_MS, serveCombined } from '../../../src/daemon/combined.ts';
+import { RefusedError } from '../../../src/daemon/exit.ts';
+import { STOP_LIMIT_MS, stopLimitsOf } from '../../../src/daemon/stop-limits.ts';
+import type { StoreContext } from '../../../src/daemon/store.ts';
+import type { StoreNode } from '../../../src/store/node.ts';
+import { LogThreshold } from '../../../src/telemetry/log-level.ts';
+import { createLog } from '../../../src/telemetry/log.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 const NEVER_MS = 3_600_000;
 const ALL_STEPS = ['drained', 'transfer', 'store stopped'];

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { parseConfig } from '../../../src/config/config.js';
-import { configPage } from '../../../src/daemon/debug-pages.js';
+import { parseConfig } from '../../../src/config/config.ts';
+import { configPage } from '../../../src/daemon/debug-pages.ts';
 
 describe('configPage', () => {
   it('redacts dataDir and the nested TLS file paths', () => {

@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs';
 import { expect } from 'chai';
 import gte from 'semver/functions/gte.js';
-import { MINIMUM_VERSIONS, dependencyFindings, requireDependencies } from '../../../src/daemon/dependency-floors.js';
-import { RefusedError } from '../../../src/daemon/exit.js';
+import { MINIMUM_VERSIONS, dependencyFindings, requireDependencies } from '../../../src/daemon/dependency-floors.ts';
+import { RefusedError } from '../../../src/daemon/exit.ts';
 
 describe('minimum dependency versions', () => {
   for (const [version, isHighEnough] of [

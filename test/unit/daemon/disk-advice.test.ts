@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { diskAdvice, explain } from '../../../src/daemon/exit.js';
+import { diskAdvice, explain } from '../../../src/daemon/exit.ts';
 
 describe('advice on a disk error', () => {
   const ofLevelDb = (text: string): Error =>

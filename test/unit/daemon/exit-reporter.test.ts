@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../src/base/errors.js';
-import { ExitReporter, type ReportEvent } from '../../../src/daemon/exit-reporter.js';
-import type { StoreClient } from '../../../src/store/client/client.js';
-import { run } from '../../harness/fixtures/store.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import { ExitReporter, type ReportEvent } from '../../../src/daemon/exit-reporter.ts';
+import type { StoreClient } from '../../../src/store/client/client.ts';
+import { run } from '../../harness/fixtures/store.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 type Ask = Parameters<StoreClient['reportDeath']>;
 

@@ -1,10 +1,10 @@
 import { expect } from 'chai';
-import { InvariantError } from '../../../src/base/assert.js';
-import { type ConnectionFault, SeqError } from '../../../src/base/errors.js';
-import { EXIT, exitCodeOf, explain, RefusedError } from '../../../src/daemon/exit.js';
-import { NO_CLUSTER } from '../../../src/model/no-cluster.js';
-import { cannotListen } from '../../../src/model/address.js';
-import { CorruptionError } from '../../../src/store/storage/errors.js';
+import { InvariantError } from '../../../src/base/assert.ts';
+import { type ConnectionFault, SeqError } from '../../../src/base/errors.ts';
+import { EXIT, exitCodeOf, explain, RefusedError } from '../../../src/daemon/exit.ts';
+import { NO_CLUSTER } from '../../../src/model/no-cluster.ts';
+import { cannotListen } from '../../../src/model/address.ts';
+import { CorruptionError } from '../../../src/store/storage/errors.ts';
 
 describe('exitCodeOf and explain', () => {
   const rows = [

@@ -2,23 +2,23 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { systemClock } from '../../../src/base/clock.js';
-import { systemRandom as random } from '../../../src/base/random.js';
-import { serveAlloc } from '../../../src/daemon/alloc.js';
-import { type AllocConfig, parseConfig, type StoreConfig } from '../../../src/config/config.js';
-import type { ProcessContext, Running } from '../../../src/daemon/process.js';
-import { serveStore } from '../../../src/daemon/store.js';
-import { TlsIdentity } from '../../../src/rpc/auth/tls.js';
-import { ChannelPool, grpcDialer } from '../../../src/rpc/client/channel-pool.js';
+import { systemClock } from '../../../src/base/clock.ts';
+import { systemRandom as random } from '../../../src/base/random.ts';
+import { serveAlloc } from '../../../src/daemon/alloc.ts';
+import { type AllocConfig, parseConfig, type StoreConfig } from '../../../src/config/config.ts';
+import type { ProcessContext, Running } from '../../../src/daemon/process.ts';
+import { serveStore } from '../../../src/daemon/store.ts';
+import { TlsIdentity } from '../../../src/rpc/auth/tls.ts';
+import { ChannelPool, grpcDialer } from '../../../src/rpc/client/channel-pool.ts';
 import {
   HealthCheckResponse_ServingStatus as Health,
   HealthService,
-} from '../../../src/rpc/gen/grpc/health/v1/health.js';
-import { LogThreshold } from '../../../src/telemetry/log-level.js';
-import { createLog } from '../../../src/telemetry/log.js';
-import { ca, DAY_MS, leaf, nowMs, today } from '../../harness/fixtures/certificates.js';
-import { freePorts } from '../../harness/ports.js';
-import { creating } from '../../harness/fixtures/creating.js';
+} from '../../../src/rpc/gen/grpc/health/v1/health.ts';
+import { LogThreshold } from '../../../src/telemetry/log-level.ts';
+import { createLog } from '../../../src/telemetry/log.ts';
+import { ca, DAY_MS, leaf, nowMs, today } from '../../harness/fixtures/certificates.ts';
+import { freePorts } from '../../harness/ports.ts';
+import { creating } from '../../harness/fixtures/creating.ts';
 
 describe("gRPC health on a node's own port", function () {
   this.timeout(30_000);

@@ -1,15 +1,15 @@
 import { expect } from 'chai';
-import { systemClock as clock } from '../../../src/base/clock.js';
-import { systemRandom as random } from '../../../src/base/random.js';
-import { MemorySeqServer } from '../../../src/client/testing.js';
-import { gatewayClient, gatewayPortsOf, processSampler, withGateways } from '../../../src/daemon/gateways.js';
-import type { ProcessContext } from '../../../src/daemon/process.js';
-import { grpcTransport } from '../../../src/rpc/transport.js';
-import { backendTo, fakeBackend } from '../../harness/fixtures/backend.js';
-import { encode, RespClient } from '../../harness/interfaces/resp.js';
-import { untilTrue } from '../../harness/until.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
-import { ask } from '../gateway/http/client.js';
+import { systemClock as clock } from '../../../src/base/clock.ts';
+import { systemRandom as random } from '../../../src/base/random.ts';
+import { MemorySeqServer } from '../../../src/client/testing.ts';
+import { gatewayClient, gatewayPortsOf, processSampler, withGateways } from '../../../src/daemon/gateways.ts';
+import type { ProcessContext } from '../../../src/daemon/process.ts';
+import { grpcTransport } from '../../../src/rpc/transport.ts';
+import { backendTo, fakeBackend } from '../../harness/fixtures/backend.ts';
+import { encode, RespClient } from '../../harness/interfaces/resp.ts';
+import { untilTrue } from '../../harness/until.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { ask } from '../gateway/http/client.ts';
 
 const log = { write: () => undefined } as unknown as ProcessContext['log'];
 const security = { transport: grpcTransport, callers: undefined, onPassword: () => undefined };

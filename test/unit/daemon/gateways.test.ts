@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { withoutKey } from '../../../src/daemon/gateways.js';
+import { withoutKey } from '../../../src/daemon/gateways.ts';
 
 describe('the log line of a violated order', () => {
   it('names a key by its slot', () => {

@@ -1,19 +1,19 @@
 import { getHeapStatistics, setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { expect } from 'chai';
-import { sleep, systemClock } from '../../../src/base/clock.js';
-import { SeqClient } from '../../../src/client/client.js';
+import { sleep, systemClock } from '../../../src/base/clock.ts';
+import { SeqClient } from '../../../src/client/client.ts';
 import {
   CHECKS_PER_COLLECTION_MAX,
   collectIncrementally,
   GROWTH_MIN_BYTES,
   IDLE_CHECK_EVERY_MS,
   collectWhenIdle,
-} from '../../../src/daemon/heap.js';
-import { TestCluster } from '../../harness/cluster/cluster.js';
-import { freePorts } from '../../harness/ports.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
-import { RELEASES, releasedOrSkip } from '../../harness/releases/released.js';
+} from '../../../src/daemon/heap.ts';
+import { TestCluster } from '../../harness/cluster/cluster.ts';
+import { freePorts } from '../../harness/ports.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { RELEASES, releasedOrSkip } from '../../harness/releases/released.ts';
 
 const FRAMES = 30_000;
 const OPS_PER_FRAME = 256;

@@ -1,8 +1,8 @@
 import { syncBuiltinESMExports } from 'node:module';
 import os from 'node:os';
 import { expect } from 'chai';
-import { outlastDnsCaches } from '../../../src/daemon/dns-caches.js';
-import { isLocalAddress } from '../../../src/daemon/own-address.js';
+import { outlastDnsCaches } from '../../../src/daemon/dns-caches.ts';
+import { isLocalAddress } from '../../../src/daemon/own-address.ts';
 
 describe('a sandbox that hides the network interfaces', () => {
   const { networkInterfaces } = os;

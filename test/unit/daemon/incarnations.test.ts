@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../src/base/errors.js';
-import { Incarnations, RESTART_AFTER_MS } from '../../../src/daemon/incarnations.js';
-import { createLog } from '../../../src/telemetry/log.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import { Incarnations, RESTART_AFTER_MS } from '../../../src/daemon/incarnations.ts';
+import { createLog } from '../../../src/telemetry/log.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 describe('Incarnations', () => {
   /** Returns after the first incarnation has ended. The next starts throw `failures` in turn. */

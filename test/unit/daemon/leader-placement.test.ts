@@ -5,10 +5,10 @@ import {
   LeaderIsolation,
   LeaderPlacement,
   nextLeaderOf,
-} from '../../../src/daemon/leader-placement.js';
-import { DEFAULT_POLICY, type Policy } from '../../../src/model/policy.js';
-import type { StoreNode } from '../../../src/store/node.js';
-import { run, TestReplica } from '../../harness/fixtures/store.js';
+} from '../../../src/daemon/leader-placement.ts';
+import { DEFAULT_POLICY, type Policy } from '../../../src/model/policy.ts';
+import type { StoreNode } from '../../../src/store/node.ts';
+import { run, TestReplica } from '../../harness/fixtures/store.ts';
 
 const [A, B, C] = [run('a1'), run('a2'), run('a3')];
 

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import type { NodeLog } from '../../../src/daemon/log-lines.js';
-import { LogThreshold } from '../../../src/telemetry/log-level.js';
-import { createLog } from '../../../src/telemetry/log.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+import type { NodeLog } from '../../../src/daemon/log-lines.ts';
+import { LogThreshold } from '../../../src/telemetry/log-level.ts';
+import { createLog } from '../../../src/telemetry/log.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 describe('NodeLog', () => {
   it('writes a documented event, and undocumented events, levels or fields do not compile', () => {

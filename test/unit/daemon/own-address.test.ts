@@ -1,10 +1,10 @@
 import dns from 'node:dns';
 import { expect } from 'chai';
-import { isForwardedTo } from '../../../src/daemon/own-address.js';
-import { FaultyProxy } from '../../harness/network/faulty-proxy.js';
-import { freePort } from '../../harness/ports.js';
-import { until } from '../../harness/until.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+import { isForwardedTo } from '../../../src/daemon/own-address.ts';
+import { FaultyProxy } from '../../harness/network/faulty-proxy.ts';
+import { freePort } from '../../harness/ports.ts';
+import { until } from '../../harness/until.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 describe('isForwardedTo', () => {
   let door: FaultyProxy;

@@ -3,9 +3,9 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { type NotedAlloc, ProcessNote } from '../../../src/daemon/process-note.js';
-import { parseAllocId, parseIncarnation } from '../../../src/model/ids.js';
-import { skip } from '../../harness/skip.js';
+import { type NotedAlloc, ProcessNote } from '../../../src/daemon/process-note.ts';
+import { parseAllocId, parseIncarnation } from '../../../src/model/ids.ts';
+import { skip } from '../../harness/skip.ts';
 
 const ALLOC: NotedAlloc = {
   allocId: parseAllocId('alloc-1'),

@@ -1,19 +1,19 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../src/base/errors.js';
-import { RefusedError } from '../../../src/daemon/exit.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import { RefusedError } from '../../../src/daemon/exit.ts';
 import {
   GROUP_GRACE_MS,
   type ProcessContext,
   type ProcessHost,
   type Running,
   runProcess,
-} from '../../../src/daemon/process.js';
-import { LogThreshold } from '../../../src/telemetry/log-level.js';
-import type { Log } from '../../../src/telemetry/log.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
-import { nextTurn } from '../../harness/until.js';
-import { STOP_LIMIT_MS } from '../../../src/daemon/stop-limits.js';
+} from '../../../src/daemon/process.ts';
+import { LogThreshold } from '../../../src/telemetry/log-level.ts';
+import type { Log } from '../../../src/telemetry/log.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { nextTurn } from '../../harness/until.ts';
+import { STOP_LIMIT_MS } from '../../../src/daemon/stop-limits.ts';
 
 class Exited extends Error {}
 

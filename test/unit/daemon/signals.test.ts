@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { listenForShutdown } from '../../../src/daemon/signals.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+import { listenForShutdown } from '../../../src/daemon/signals.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 describe('listenForShutdown', () => {
   /** Raises a signal for the listeners only: SIGINT would reach mocha as well. */

@@ -1,11 +1,11 @@
 import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { readLastRunMs, removeLastRun, requireSoleMember } from '../../../src/daemon/single-node-data.js';
-import type { OpenedStorage } from '../../../src/store/storage/raft-storage.js';
-import { INIT, MEMBER, TestReplica } from '../../harness/fixtures/store.js';
-import { makeScratch } from '../../harness/scratch.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+import { readLastRunMs, removeLastRun, requireSoleMember } from '../../../src/daemon/single-node-data.ts';
+import type { OpenedStorage } from '../../../src/store/storage/raft-storage.ts';
+import { INIT, MEMBER, TestReplica } from '../../harness/fixtures/store.ts';
+import { makeScratch } from '../../harness/scratch.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 describe('the data of a single node', () => {
   it('is refused if it belongs to several stores', () => {

@@ -4,8 +4,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { expect } from 'chai';
-import { freePorts } from '../../harness/ports.js';
-import { projectRoot } from '../../harness/project-root.js';
+import { freePorts } from '../../harness/ports.ts';
+import { projectRoot } from '../../harness/project-root.ts';
 
 const MAIN = join(projectRoot, 'dist/src/cli/main.js');
 

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { parseStopLimitMs, releasedWithinMsOf, stopLimitsOf } from '../../../src/daemon/stop-limits.js';
+import { parseStopLimitMs, releasedWithinMsOf, stopLimitsOf } from '../../../src/daemon/stop-limits.ts';
 
 describe('stop limits', () => {
   it('stopLimitsOf keeps every default under the 30 s that released deployments allow', () => {

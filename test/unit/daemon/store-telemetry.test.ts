@@ -1,10 +1,10 @@
 import { expect } from 'chai';
-import { systemClock } from '../../../src/base/clock.js';
-import { storeTelemetry } from '../../../src/daemon/telemetry.js';
-import { DriverStats } from '../../../src/raft/driver/stats.js';
-import { NO_SERVER_STATS } from '../../../src/rpc/server/server.js';
-import type { StoreServer } from '../../../src/store/server.js';
-import { readPage } from '../../harness/interfaces/metrics-page.js';
+import { systemClock } from '../../../src/base/clock.ts';
+import { storeTelemetry } from '../../../src/daemon/telemetry.ts';
+import { DriverStats } from '../../../src/raft/driver/stats.ts';
+import { NO_SERVER_STATS } from '../../../src/rpc/server/server.ts';
+import type { StoreServer } from '../../../src/store/server.ts';
+import { readPage } from '../../harness/interfaces/metrics-page.ts';
 
 /** As much of the members as metrics look at: this node is the learner. */
 const MEMBERS = [

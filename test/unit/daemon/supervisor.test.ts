@@ -4,14 +4,14 @@ import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { sleep, systemClock } from '../../../src/base/clock.js';
-import { SeqError } from '../../../src/base/errors.js';
-import { systemRandom } from '../../../src/base/random.js';
-import { childEventText } from '../../../src/cli/dev/dev.js';
-import { layOut } from '../../../src/cli/dev/layout.js';
-import { Child, type ChildEvent, type ChildSpec, Supervisor } from '../../../src/daemon/supervisor.js';
-import { run } from '../../harness/fixtures/store.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+import { sleep, systemClock } from '../../../src/base/clock.ts';
+import { SeqError } from '../../../src/base/errors.ts';
+import { systemRandom } from '../../../src/base/random.ts';
+import { childEventText } from '../../../src/cli/dev/dev.ts';
+import { layOut } from '../../../src/cli/dev/layout.ts';
+import { Child, type ChildEvent, type ChildSpec, Supervisor } from '../../../src/daemon/supervisor.ts';
+import { run } from '../../harness/fixtures/store.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 /** Stands in for a node: ready at once, notes its end; a config file with 'refuse' in it makes it fail instead. */
 const PROGRAM = `

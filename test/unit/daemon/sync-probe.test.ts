@@ -2,9 +2,9 @@ import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { SYNC_PROBE_EVERY_MS, SyncProbe } from '../../../src/daemon/sync-probe.js';
-import { eventually } from '../../harness/until.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+import { SYNC_PROBE_EVERY_MS, SyncProbe } from '../../../src/daemon/sync-probe.ts';
+import { eventually } from '../../harness/until.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 describe('SyncProbe', () => {
   it('reports a hung sync until a later one is fast, and starts no other meanwhile', async () => {

@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import type { AllocServer } from '../../../src/alloc/server.js';
-import { DurationCounts } from '../../../src/base/histogram.js';
-import { allocTelemetry } from '../../../src/daemon/telemetry.js';
-import { NO_SERVER_STATS } from '../../../src/rpc/server/server.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+import type { AllocServer } from '../../../src/alloc/server.ts';
+import { DurationCounts } from '../../../src/base/histogram.ts';
+import { allocTelemetry } from '../../../src/daemon/telemetry.ts';
+import { NO_SERVER_STATS } from '../../../src/rpc/server/server.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 describe('allocTelemetry', () => {
   it('calls sectionStats only once per scrape', async () => {

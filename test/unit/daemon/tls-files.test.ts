@@ -2,12 +2,12 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { SeqError } from '../../../src/base/errors.js';
-import { systemRandom as random } from '../../../src/base/random.js';
-import { type KeyedCertificate, makeCa, makeLeaf } from '../../../src/cli/cert/x509.js';
-import { watchTlsFiles, RELOAD_EVERY_MS, requireTls } from '../../../src/daemon/tls-files.js';
-import type { Log } from '../../../src/telemetry/log.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import { systemRandom as random } from '../../../src/base/random.ts';
+import { type KeyedCertificate, makeCa, makeLeaf } from '../../../src/cli/cert/x509.ts';
+import { watchTlsFiles, RELOAD_EVERY_MS, requireTls } from '../../../src/daemon/tls-files.ts';
+import type { Log } from '../../../src/telemetry/log.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 const DAY_MS = 86_400_000;
 

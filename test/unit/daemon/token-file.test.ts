@@ -11,9 +11,9 @@ import {
   summarizeTokens,
   TOKENS_MAX,
   TOKENS_RELOAD_EVERY_MS,
-} from '../../../src/daemon/token-file.js';
-import type { Log } from '../../../src/telemetry/log.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+} from '../../../src/daemon/token-file.ts';
+import type { Log } from '../../../src/telemetry/log.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 const hashOf = (token: string): string => createHash('sha256').update(token).digest('hex');
 const line = (token: string, who = 'client bob'): string => `${hashOf(token)} ${who}\n`;

@@ -12,21 +12,21 @@ import {
   SimpleSpanProcessor,
 } from '@opentelemetry/sdk-trace-node';
 import { expect } from 'chai';
-import { systemClock as clock } from '../../../src/base/clock.js';
-import { systemRandom as random } from '../../../src/base/random.js';
-import { onTracingFailure } from '../../../src/base/tracing.js';
-import { SeqClient } from '../../../src/client/client.js';
-import { type AllocConfig, parseConfig, type StoreConfig } from '../../../src/config/config.js';
-import { serveAlloc } from '../../../src/daemon/alloc.js';
-import type { ProcessContext, Running } from '../../../src/daemon/process.js';
-import { serveStore } from '../../../src/daemon/store.js';
-import { GrpcChannel } from '../../../src/rpc/client/channel.js';
-import { SeqServiceService } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { LogThreshold } from '../../../src/telemetry/log-level.js';
-import type { Log } from '../../../src/telemetry/log.js';
-import { freePorts } from '../../harness/ports.js';
-import { projectRoot } from '../../harness/project-root.js';
-import { creating } from '../../harness/fixtures/creating.js';
+import { systemClock as clock } from '../../../src/base/clock.ts';
+import { systemRandom as random } from '../../../src/base/random.ts';
+import { onTracingFailure } from '../../../src/base/tracing.ts';
+import { SeqClient } from '../../../src/client/client.ts';
+import { type AllocConfig, parseConfig, type StoreConfig } from '../../../src/config/config.ts';
+import { serveAlloc } from '../../../src/daemon/alloc.ts';
+import type { ProcessContext, Running } from '../../../src/daemon/process.ts';
+import { serveStore } from '../../../src/daemon/store.ts';
+import { GrpcChannel } from '../../../src/rpc/client/channel.ts';
+import { SeqServiceService } from '../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import { LogThreshold } from '../../../src/telemetry/log-level.ts';
+import type { Log } from '../../../src/telemetry/log.ts';
+import { freePorts } from '../../harness/ports.ts';
+import { projectRoot } from '../../harness/project-root.ts';
+import { creating } from '../../harness/fixtures/creating.ts';
 
 const UID = 123_456_789n;
 const SPANS_LIMIT_MS = 20_000;

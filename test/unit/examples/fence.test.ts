@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { append, type Feed, type FeedItem, read } from '../../../examples/fence/conditional-write.js';
+import { append, type Feed, type FeedItem, read } from '../../../examples/fence/conditional-write.ts';
 
 const ENTRY = { seq: 101n, id: 'a' };
 const RANGE = { after: 100n, upTo: 101n };

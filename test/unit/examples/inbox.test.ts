@@ -1,11 +1,11 @@
 import { expect } from 'chai';
 import { SeqClient } from 'seqsvr/client';
 import { MemorySeqServer } from 'seqsvr/testing';
-import { findProblems } from '../../../examples/inbox-sync/check.js';
-import { Device, parsePage, toJson } from '../../../examples/inbox-sync/device.js';
-import { inboxesOf } from '../../../examples/inbox-sync/inbox.js';
-import type { Message, Store } from '../../../examples/inbox-sync/store.js';
-import { violation } from '../../harness/violation.js';
+import { findProblems } from '../../../examples/inbox-sync/check.ts';
+import { Device, parsePage, toJson } from '../../../examples/inbox-sync/device.ts';
+import { inboxesOf } from '../../../examples/inbox-sync/inbox.ts';
+import type { Message, Store } from '../../../examples/inbox-sync/store.ts';
+import { violation } from '../../harness/violation.ts';
 
 const message = (id: string, seq: bigint): Message => ({ id, type: 'text', seq, place: seq, text: id });
 

@@ -1,19 +1,19 @@
 import { expect } from 'chai';
-import { Canceller } from '../../../src/base/cancellation.js';
-import { SeqError } from '../../../src/base/errors.js';
-import type { OperationTerms } from '../../../src/client/core.js';
-import { ATTEMPT_MAX_MS } from '../../../src/client/retry.js';
-import { type GatewayCall, sharedCore, SLICE_OPERATIONS } from '../../../src/gateway/backend.js';
-import { parseUid } from '../../../src/model/ids.js';
-import type { Operation } from '../../../src/model/operation.js';
-import { backendTo, fakeBackend } from '../../harness/fixtures/backend.js';
-import { expectIdle } from '../../harness/idle.js';
-import { nextTurn } from '../../harness/until.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
-import { ScriptedCluster } from '../client/scripted-cluster.js';
-import { tableOf } from '../client/tables.js';
-import { SERVERS } from '../contract/servers.js';
-import { errorOf } from '../rpc/fixture.js';
+import { Canceller } from '../../../src/base/cancellation.ts';
+import { SeqError } from '../../../src/base/errors.ts';
+import type { OperationTerms } from '../../../src/client/core.ts';
+import { ATTEMPT_MAX_MS } from '../../../src/client/retry.ts';
+import { type GatewayCall, sharedCore, SLICE_OPERATIONS } from '../../../src/gateway/backend.ts';
+import { parseUid } from '../../../src/model/ids.ts';
+import type { Operation } from '../../../src/model/operation.ts';
+import { backendTo, fakeBackend } from '../../harness/fixtures/backend.ts';
+import { expectIdle } from '../../harness/idle.ts';
+import { nextTurn } from '../../harness/until.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { ScriptedCluster } from '../client/scripted-cluster.ts';
+import { tableOf } from '../client/tables.ts';
+import { SERVERS } from '../contract/servers.ts';
+import { errorOf } from '../rpc/fixture.ts';
 
 const callOf = (name: string, more: Partial<GatewayCall> = {}): GatewayCall => ({
   holder: { name },

@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import { Balancers, BALANCERS_MAX, REPORT_LASTS_MS } from '../../../src/gateway/balancers.js';
-import { REDIS_LIMITS } from '../../../src/gateway/redis/limits.js';
-import { fakeBackend } from '../../harness/fixtures/backend.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
-import { redisFixture } from './redis/fixture.js';
+import { Balancers, BALANCERS_MAX, REPORT_LASTS_MS } from '../../../src/gateway/balancers.ts';
+import { REDIS_LIMITS } from '../../../src/gateway/redis/limits.ts';
+import { fakeBackend } from '../../harness/fixtures/backend.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { redisFixture } from './redis/fixture.ts';
 
 describe('Balancers', () => {
   it('keeps a report for its own address until it expires or is withdrawn', () => {

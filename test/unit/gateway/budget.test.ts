@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { Canceller } from '../../../src/base/cancellation.js';
-import type { SeqError } from '../../../src/base/errors.js';
-import { Budget } from '../../../src/gateway/budget.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+import { Canceller } from '../../../src/base/cancellation.ts';
+import type { SeqError } from '../../../src/base/errors.ts';
+import { Budget } from '../../../src/gateway/budget.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 const [ADA, BOB] = [{ name: 'ada' }, { name: 'bob' }];
 

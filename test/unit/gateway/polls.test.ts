@@ -1,16 +1,16 @@
 import { expect } from 'chai';
-import { Canceller } from '../../../src/base/cancellation.js';
-import { SeqError } from '../../../src/base/errors.js';
-import type { Subscriber } from '../../../src/client/transport/watched-owner.js';
-import type { Backend, BackendLimits } from '../../../src/gateway/backend.js';
-import { GatewayPoll } from '../../../src/gateway/polls.js';
-import { LINGER_MS } from '../../../src/gateway/watches.js';
-import { toEpoch } from '../../../src/model/ids.js';
-import type { Outcome, StabilityResult } from '../../../src/model/operation.js';
-import { fakeBackend } from '../../harness/fixtures/backend.js';
-import { expectIdle } from '../../harness/idle.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
-import { errorOf } from '../rpc/fixture.js';
+import { Canceller } from '../../../src/base/cancellation.ts';
+import { SeqError } from '../../../src/base/errors.ts';
+import type { Subscriber } from '../../../src/client/transport/watched-owner.ts';
+import type { Backend, BackendLimits } from '../../../src/gateway/backend.ts';
+import { GatewayPoll } from '../../../src/gateway/polls.ts';
+import { LINGER_MS } from '../../../src/gateway/watches.ts';
+import { toEpoch } from '../../../src/model/ids.ts';
+import type { Outcome, StabilityResult } from '../../../src/model/operation.ts';
+import { fakeBackend } from '../../harness/fixtures/backend.ts';
+import { expectIdle } from '../../harness/idle.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { errorOf } from '../rpc/fixture.ts';
 
 const WAIT_MS = 1_000;
 const stateOf = (latest: bigint, more: Partial<StabilityResult> = {}): StabilityResult => ({

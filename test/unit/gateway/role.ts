@@ -1,9 +1,9 @@
-import { systemClock as clock } from '../../../src/base/clock.js';
-import { systemRandom as random } from '../../../src/base/random.js';
-import { type GatewayConfig, parseConfig } from '../../../src/config/config.js';
-import { serveGateway } from '../../../src/daemon/gateway.js';
-import type { ProcessContext, Running } from '../../../src/daemon/process.js';
-import { LogThreshold } from '../../../src/telemetry/log-level.js';
+import { systemClock as clock } from '../../../src/base/clock.ts';
+import { systemRandom as random } from '../../../src/base/random.ts';
+import { type GatewayConfig, parseConfig } from '../../../src/config/config.ts';
+import { serveGateway } from '../../../src/daemon/gateway.ts';
+import type { ProcessContext, Running } from '../../../src/daemon/process.ts';
+import { LogThreshold } from '../../../src/telemetry/log-level.ts';
 
 export interface TestGateway {
   /** Resolves when the gateway has reached its cluster. */

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { activeAllocsOf, wantsOneActive } from '../../../src/model/active.js';
-import { parseAllocId, toEpoch } from '../../../src/model/ids.js';
-import { DEFAULT_POLICY, parsePolicy } from '../../../src/model/policy.js';
-import type { RoutingTable } from '../../../src/model/routing.js';
+import { activeAllocsOf, wantsOneActive } from '../../../src/model/active.ts';
+import { parseAllocId, toEpoch } from '../../../src/model/ids.ts';
+import { DEFAULT_POLICY, parsePolicy } from '../../../src/model/policy.ts';
+import type { RoutingTable } from '../../../src/model/routing.ts';
 
 const idsOf = (letters: string) => letters.split('').map(parseAllocId);
 

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../src/base/errors.js';
-import { cannotListen, isDialable, isWildcard, splitAddress } from '../../../src/model/address.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import { cannotListen, isDialable, isWildcard, splitAddress } from '../../../src/model/address.ts';
 
 describe('address', () => {
   it('splitAddress parses host:port and bracketed IPv6, and quotes invalid input in its error', () => {

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { ActiveAlarms, parseAlarmKind } from '../../../src/model/alarms.js';
+import { ActiveAlarms, parseAlarmKind } from '../../../src/model/alarms.ts';
 
 describe('alarms', () => {
   it('raise keeps one alarm per kind, with its first time and its latest message and time', () => {

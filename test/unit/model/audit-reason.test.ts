@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { isReasonFor, POLICY_ACTIONS, reasonFor } from '../../../src/model/audit-reason.js';
+import { isReasonFor, POLICY_ACTIONS, reasonFor } from '../../../src/model/audit-reason.ts';
 
 describe('audit reasons', () => {
   it('reasonFor formats a pause and a resume as released stores expect them', () => {

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { clockJumps } from '../../../src/model/clock-jump.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+import { clockJumps } from '../../../src/model/clock-jump.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 describe('clockJumps', () => {
   const rows: readonly (readonly [string, (clock: VirtualClock) => void, readonly string[]])[] = [

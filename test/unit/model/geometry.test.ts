@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../src/base/errors.js';
+import { SeqError } from '../../../src/base/errors.ts';
 import {
   checkGeometry,
   contains,
@@ -10,9 +10,9 @@ import {
   SECTIONS_MAX,
   sectionCountOf,
   uidCountOf,
-} from '../../../src/model/geometry.js';
-import { parseUid, toSectionId, UID_MAX } from '../../../src/model/ids.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
+} from '../../../src/model/geometry.ts';
+import { parseUid, toSectionId, UID_MAX } from '../../../src/model/ids.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
 
 describe('geometry', () => {
   it('splits 2^32 uids into 42,950 sections of 100,000 by default, the last one shorter', () => {

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { groupByHistory, type NodeIdentity } from '../../../src/model/identity.js';
+import { groupByHistory, type NodeIdentity } from '../../../src/model/identity.ts';
 
 const entry = (clusterId: string, more = {}) => ({
   name: '',

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { InvariantError } from '../../../src/base/assert.js';
-import { SeqError } from '../../../src/base/errors.js';
+import { InvariantError } from '../../../src/base/assert.ts';
+import { SeqError } from '../../../src/base/errors.ts';
 import {
   parseAllocId,
   parseCount,
@@ -11,7 +11,7 @@ import {
   toSectionId,
   toSeq,
   UID_MAX,
-} from '../../../src/model/ids.js';
+} from '../../../src/model/ids.ts';
 
 describe('ids', () => {
   it('parseUid accepts a bigint, a safe integer or a decimal string up to 2^64-1', () => {

@@ -1,9 +1,9 @@
 import { isUtf8 } from 'node:buffer';
 import { expect } from 'chai';
-import { SeqError } from '../../../src/base/errors.js';
-import { locate } from '../../../src/model/geometry.js';
-import { toSectionId, toUid } from '../../../src/model/ids.js';
-import * as keys from '../../../src/model/keys.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import { locate } from '../../../src/model/geometry.ts';
+import { toSectionId, toUid } from '../../../src/model/ids.ts';
+import * as keys from '../../../src/model/keys.ts';
 
 const BYTES = Uint8Array.from({ length: 64 }, (_, at) => at);
 const SECRET = BYTES.slice(0, 16);

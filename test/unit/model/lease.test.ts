@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../src/base/errors.js';
-import { DEFAULT_ELECTION_MIN_MS } from '../../../src/config/schema.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import { DEFAULT_ELECTION_MIN_MS } from '../../../src/config/schema.ts';
 import {
   checkElection,
   checkLeaseTerms,
@@ -14,9 +14,9 @@ import {
   renewalTimingOf,
   shortestMs,
   waitMsOf,
-} from '../../../src/model/lease.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+} from '../../../src/model/lease.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 describe('Lease', () => {
   it('expires leaseMs after the renewal was sent, even if the reply is late', () => {

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { DEFAULT_POLICY, parsePolicy } from '../../../src/model/policy.js';
+import { DEFAULT_POLICY, parsePolicy } from '../../../src/model/policy.ts';
 
 describe('parsePolicy', () => {
   it('accepts a valid policy, and sorts and deduplicates standbys', () => {

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { parseAllocId, toEpoch } from '../../../src/model/ids.js';
-import { routeRowsOf, type RoutingTable } from '../../../src/model/routing.js';
+import { parseAllocId, toEpoch } from '../../../src/model/ids.ts';
+import { routeRowsOf, type RoutingTable } from '../../../src/model/routing.ts';
 
 describe('routeRowsOf', () => {
   const table: RoutingTable = {

@@ -1,10 +1,10 @@
 import { expect } from 'chai';
-import type { AllocId, Epoch } from '../../../src/model/ids.js';
-import { diffTables, patchTable, TableHistory } from '../../../src/model/routing-delta.js';
-import type { RoutingTable, SectionRange } from '../../../src/model/routing.js';
-import { deltaFromWire, deltaToWire } from '../../../src/rpc/codec/model.js';
-import { RoutingDelta } from '../../../src/rpc/gen/seqsvr/v1/common.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
+import type { AllocId, Epoch } from '../../../src/model/ids.ts';
+import { diffTables, patchTable, TableHistory } from '../../../src/model/routing-delta.ts';
+import type { RoutingTable, SectionRange } from '../../../src/model/routing.ts';
+import { deltaFromWire, deltaToWire } from '../../../src/rpc/codec/model.ts';
+import { RoutingDelta } from '../../../src/rpc/gen/seqsvr/v1/common.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
 
 const SECTIONS = 40;
 

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { InvariantError } from '../../../src/base/assert.js';
-import { parseAllocId, toEpoch, toSectionId } from '../../../src/model/ids.js';
-import { RoutingIndex, type RoutingTable, type SectionRange } from '../../../src/model/routing.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
+import { InvariantError } from '../../../src/base/assert.ts';
+import { parseAllocId, toEpoch, toSectionId } from '../../../src/model/ids.ts';
+import { RoutingIndex, type RoutingTable, type SectionRange } from '../../../src/model/routing.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
 
 describe('RoutingIndex', () => {
   it('finds the owner and the epoch of every section, at each edge of each range', () => {

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { parseUid } from '../../../src/model/ids.js';
-import { parseSetMap, type SetEntry, type SetMap, setOf } from '../../../src/model/sets.js';
+import { parseUid } from '../../../src/model/ids.ts';
+import { parseSetMap, type SetEntry, type SetMap, setOf } from '../../../src/model/sets.ts';
 
 const set = (name: string, firstUid: bigint, lastUid: bigint, more: Partial<SetEntry> = {}): SetEntry => ({
   name,

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { checkWriteTimeout, stableAfterMsOf, writeTimeoutMsOf } from '../../../src/model/stable.js';
+import { checkWriteTimeout, stableAfterMsOf, writeTimeoutMsOf } from '../../../src/model/stable.ts';
 
 describe('the write timeout', () => {
   it('is extended for clock drift between writer and reader, plus the margin', () => {

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { isNewer, isSame, NO_VERSION, showVersion } from '../../../src/model/version.js';
+import { isNewer, isSame, NO_VERSION, showVersion } from '../../../src/model/version.ts';
 
 describe('version', () => {
   const inOrder = [NO_VERSION, { generation: 5, value: 0 }, { generation: 5, value: 9 }, { generation: 6, value: 1 }];

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { appendRange } from '../../../src/model/window.js';
+import { appendRange } from '../../../src/model/window.ts';
 
 describe('appendRange', () => {
   type Run = { readonly firstSection: number; readonly sectionCount: number; readonly owner: string };

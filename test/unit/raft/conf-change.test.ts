@@ -7,8 +7,8 @@ import {
   jointAutoLeave,
   leavesJoint,
   type Transition,
-} from '../../../src/raft/conf-change.js';
-import { changeOf } from '../../harness/fixtures/raft-node.js';
+} from '../../../src/raft/conf-change.ts';
+import { changeOf } from '../../harness/fixtures/raft-node.ts';
 
 const anyChange: fc.Arbitrary<ConfChange> = fc.record({
   transition: fc.constantFrom('auto', 'implicit', 'explicit'),

@@ -10,9 +10,9 @@ import {
   type Tracked,
   trackedFrom,
   type Transition,
-} from '../../../src/raft/conf-change.js';
-import type { ConfState } from '../../../src/raft/types.js';
-import { changeOf, membersOf, textOfConf } from '../../harness/fixtures/raft-node.js';
+} from '../../../src/raft/conf-change.ts';
+import type { ConfState } from '../../../src/raft/types.ts';
+import { changeOf, membersOf, textOfConf } from '../../harness/fixtures/raft-node.ts';
 
 const MADE = { lastIndex: 10, limits: { messages: 4, bytes: 0 } };
 

@@ -1,10 +1,10 @@
 import { expect } from 'chai';
-import type { RaftCore } from '../../../src/raft/core.js';
-import type { RaftRole } from '../../../src/raft/types.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
-import { Cluster } from '../../harness/fixtures/raft-cluster.js';
-import { candidate, type Heard, leading, TestNode } from '../../harness/fixtures/raft-node.js';
-import { describeVotes } from './describe-votes.js';
+import type { RaftCore } from '../../../src/raft/core.ts';
+import type { RaftRole } from '../../../src/raft/types.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
+import { Cluster } from '../../harness/fixtures/raft-cluster.ts';
+import { candidate, type Heard, leading, TestNode } from '../../harness/fixtures/raft-node.ts';
+import { describeVotes } from './describe-votes.ts';
 
 const asLeader = { previousIndex: 0, previousTerm: 0, commitIndex: 0, entries: [] };
 

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { Cluster } from '../../harness/fixtures/raft-cluster.js';
-import { entriesOf } from '../../harness/fixtures/raft-storage.js';
-import { TestNode } from '../../harness/fixtures/raft-node.js';
+import { Cluster } from '../../harness/fixtures/raft-cluster.ts';
+import { entriesOf } from '../../harness/fixtures/raft-storage.ts';
+import { TestNode } from '../../harness/fixtures/raft-node.ts';
 
 describe('the figures of the Raft paper', () => {
   describe('figure 7: the leader of term 8 makes every follower log match its log (Raft 5.3)', () => {

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { bytesOf, textOf } from '../../harness/fixtures/raft-storage.js';
-import { acknowledge, leading, settled, TestNode, type TestNodeOptions } from '../../harness/fixtures/raft-node.js';
+import { bytesOf, textOf } from '../../harness/fixtures/raft-storage.ts';
+import { acknowledge, leading, settled, TestNode, type TestNodeOptions } from '../../harness/fixtures/raft-node.ts';
 
 /** The appends to node 2 in the outbox: after which index, and the texts. */
 function toTwo(leader: TestNode): readonly (readonly [previousIndex: number, texts: readonly string[]])[] {

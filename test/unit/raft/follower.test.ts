@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import type { AppendReply, InstallSnapshot } from '../../../src/raft/message.js';
-import type { Index, Term } from '../../../src/raft/types.js';
-import { entriesOf } from '../../harness/fixtures/raft-storage.js';
-import { type Heard, membersOf, snapshotAt, TestNode, type TestNodeOptions } from '../../harness/fixtures/raft-node.js';
+import type { AppendReply, InstallSnapshot } from '../../../src/raft/message.ts';
+import type { Index, Term } from '../../../src/raft/types.ts';
+import { entriesOf } from '../../harness/fixtures/raft-storage.ts';
+import { type Heard, membersOf, snapshotAt, TestNode, type TestNodeOptions } from '../../harness/fixtures/raft-node.ts';
 
 interface Appended {
   readonly previous: readonly [Index, Term];

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { leading, TestNode, type TestNodeOptions } from '../../harness/fixtures/raft-node.js';
+import { leading, TestNode, type TestNodeOptions } from '../../harness/fixtures/raft-node.ts';
 
 function following(options: TestNodeOptions = {}): TestNode {
   const node = new TestNode({ ...options, hardState: { term: 1 } });

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { Inflights } from '../../../src/raft/progress.js';
+import { Inflights } from '../../../src/raft/progress.ts';
 
 function filled({ messages = 10, bytes = 0 }, lastIndexes: readonly number[]): Inflights {
   const inflights = new Inflights({ messages, bytes });

@@ -1,6 +1,6 @@
 import { inspect } from 'node:util';
 import { expect } from 'chai';
-import { checkInvariants, type RaftView } from '../../harness/fixtures/raft-invariants.js';
+import { checkInvariants, type RaftView } from '../../harness/fixtures/raft-invariants.ts';
 
 const good: RaftView = { term: 3, votedFor: 1, leaderId: 2, lastIndex: 9, commitIndex: 7, appliedIndex: 6 };
 

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { Cluster } from '../../harness/fixtures/raft-cluster.js';
-import { acknowledge, candidate, leading, membersOf, settled, TestNode } from '../../harness/fixtures/raft-node.js';
+import { Cluster } from '../../harness/fixtures/raft-cluster.ts';
+import { acknowledge, candidate, leading, membersOf, settled, TestNode } from '../../harness/fixtures/raft-node.ts';
 
 /** Half of them new: voters 1, 4, 5 in place of 1, 2, 3. */
 const HALVES = { voters: [1, 4, 5], votersOutgoing: [1, 2, 3] };

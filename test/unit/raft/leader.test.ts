@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import type { MessageOf } from '../../../src/raft/message.js';
-import { textOf } from '../../harness/fixtures/raft-storage.js';
-import { acknowledge, leading, TestNode } from '../../harness/fixtures/raft-node.js';
+import type { MessageOf } from '../../../src/raft/message.ts';
+import { textOf } from '../../harness/fixtures/raft-storage.ts';
+import { acknowledge, leading, TestNode } from '../../harness/fixtures/raft-node.ts';
 
 /** The commands of the appends in the outbox, by receiver. */
 function carriedOf(leader: TestNode): readonly [to: number, previousIndex: number, texts: readonly string[]][] {

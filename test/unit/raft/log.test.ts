@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { LogLostError, RaftLog } from '../../../src/raft/log.js';
-import { EMPTY_CONF_STATE, type Entry, type EntryId, type Index, sizeOf, type Term } from '../../../src/raft/types.js';
-import { entriesOf, MemoryStorage } from '../../harness/fixtures/raft-storage.js';
-import { snapshotAt } from '../../harness/fixtures/raft-node.js';
+import { LogLostError, RaftLog } from '../../../src/raft/log.ts';
+import { EMPTY_CONF_STATE, type Entry, type EntryId, type Index, sizeOf, type Term } from '../../../src/raft/types.ts';
+import { entriesOf, MemoryStorage } from '../../harness/fixtures/raft-storage.ts';
+import { snapshotAt } from '../../harness/fixtures/raft-node.ts';
 
 interface LogOptions {
   readonly start?: EntryId;

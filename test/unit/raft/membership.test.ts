@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import { Cluster } from '../../harness/fixtures/raft-cluster.js';
-import { bytesOf, entriesOf } from '../../harness/fixtures/raft-storage.js';
-import { encodeConfChange } from '../../../src/raft/conf-change.js';
-import type { Entry } from '../../../src/raft/types.js';
-import { acknowledge, changeOf, leading, membersOf, settled, TestNode } from '../../harness/fixtures/raft-node.js';
+import { Cluster } from '../../harness/fixtures/raft-cluster.ts';
+import { bytesOf, entriesOf } from '../../harness/fixtures/raft-storage.ts';
+import { encodeConfChange } from '../../../src/raft/conf-change.ts';
+import type { Entry } from '../../../src/raft/types.ts';
+import { acknowledge, changeOf, leading, membersOf, settled, TestNode } from '../../harness/fixtures/raft-node.ts';
 
 function lastOf(leader: TestNode): Pick<Entry, 'type'> & { isEmpty: boolean } {
   const { type, data } = leader.entries.at(-1)!;

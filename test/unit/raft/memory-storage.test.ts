@@ -1,5 +1,5 @@
-import { storageSuite } from '../store/storage/storage-suite.js';
-import { MemoryStorage } from '../../harness/fixtures/raft-storage.js';
+import { storageSuite } from '../store/storage/storage-suite.ts';
+import { MemoryStorage } from '../../harness/fixtures/raft-storage.ts';
 
 const disks = new Map<string, MemoryStorage>();
 

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import type { RaftRole } from '../../../src/raft/types.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
-import { Cluster } from '../../harness/fixtures/raft-cluster.js';
-import { entriesOf, textOf } from '../../harness/fixtures/raft-storage.js';
+import type { RaftRole } from '../../../src/raft/types.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
+import { Cluster } from '../../harness/fixtures/raft-cluster.ts';
+import { entriesOf, textOf } from '../../harness/fixtures/raft-storage.ts';
 import {
   acknowledge,
   candidate,
@@ -11,8 +11,8 @@ import {
   settled,
   TestNode,
   type TestNodeOptions,
-} from '../../harness/fixtures/raft-node.js';
-import { describeVotes } from './describe-votes.js';
+} from '../../harness/fixtures/raft-node.ts';
+import { describeVotes } from './describe-votes.ts';
 
 /** Plain Raft as the paper has it: no pre-votes, and nobody is refused for a lease. */
 const PLAIN = { preVote: false, checkQuorum: false } as const;

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { Cluster } from '../../harness/fixtures/raft-cluster.js';
-import { acknowledge, candidate, leading, TestNode } from '../../harness/fixtures/raft-node.js';
+import { Cluster } from '../../harness/fixtures/raft-cluster.ts';
+import { acknowledge, candidate, leading, TestNode } from '../../harness/fixtures/raft-node.ts';
 
 describe('PreVote and CheckQuorum', () => {
   describe('the lease of a leader (thesis 4.2.3)', () => {

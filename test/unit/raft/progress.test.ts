@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import * as fc from 'fast-check';
-import { Progress } from '../../../src/raft/progress.js';
+import { Progress } from '../../../src/raft/progress.ts';
 
 /** A follower that is known to hold [1, match] and is sent what follows, from `next` on. */
 function replicating(

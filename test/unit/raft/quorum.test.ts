@@ -8,9 +8,9 @@ import {
   majorityOf,
   voteResult,
   type VoteResult,
-} from '../../../src/raft/quorum.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
-import { describeVotes } from './describe-votes.js';
+} from '../../../src/raft/quorum.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
+import { describeVotes } from './describe-votes.ts';
 
 describe('quorum', () => {
   it('majorityOf returns the smallest count above half', () => {

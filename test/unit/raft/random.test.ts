@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { Simulation } from './simulation.js';
+import { Simulation } from './simulation.ts';
 
 /** SEQSVR_SEEDS=1001-5000 tries those instead of the usual ones. */
 const [FIRST = 1, LAST = 200] = process.env['SEQSVR_SEEDS']?.split('-').map(Number) ?? [];

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { ReadQueue } from '../../../src/raft/read-queue.js';
-import type { JointVoters } from '../../../src/raft/quorum.js';
+import { ReadQueue } from '../../../src/raft/read-queue.ts';
+import type { JointVoters } from '../../../src/raft/quorum.ts';
 
 const VOTERS: JointVoters = [[1, 2, 3, 4, 5], []];
 

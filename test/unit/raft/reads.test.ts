@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { Cluster } from '../../harness/fixtures/raft-cluster.js';
-import { acknowledge, leading, settled, TestNode } from '../../harness/fixtures/raft-node.js';
+import { Cluster } from '../../harness/fixtures/raft-cluster.ts';
+import { acknowledge, leading, settled, TestNode } from '../../harness/fixtures/raft-node.ts';
 
 /** `from` answers a heartbeat that carried `readRound`. */
 function answer(leader: TestNode, { from, readRound }: { from: number; readRound: number }): void {

@@ -1,12 +1,12 @@
-import { assert } from '../../../src/base/assert.js';
-import type { Message } from '../../../src/raft/message.js';
-import type { RaftState } from '../../../src/raft/state.js';
-import type { NodeId } from '../../../src/raft/types.js';
-import { jointVoteResult } from '../../../src/raft/quorum.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
-import { Cluster } from '../../harness/fixtures/raft-cluster.js';
-import { SafetyChecker } from '../../harness/fixtures/raft-safety.js';
-import type { TestNode } from '../../harness/fixtures/raft-node.js';
+import { assert } from '../../../src/base/assert.ts';
+import type { Message } from '../../../src/raft/message.ts';
+import type { RaftState } from '../../../src/raft/state.ts';
+import type { NodeId } from '../../../src/raft/types.ts';
+import { jointVoteResult } from '../../../src/raft/quorum.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
+import { Cluster } from '../../harness/fixtures/raft-cluster.ts';
+import { SafetyChecker } from '../../harness/fixtures/raft-safety.ts';
+import type { TestNode } from '../../harness/fixtures/raft-node.ts';
 
 /** Messages under way; beyond it the oldest is lost. */
 const NET_MAX = 300;

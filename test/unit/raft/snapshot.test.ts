@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { LogLostError } from '../../../src/raft/log.js';
-import type { ConfState, Snapshot } from '../../../src/raft/types.js';
-import { Cluster } from '../../harness/fixtures/raft-cluster.js';
+import { LogLostError } from '../../../src/raft/log.ts';
+import type { ConfState, Snapshot } from '../../../src/raft/types.ts';
+import { Cluster } from '../../harness/fixtures/raft-cluster.ts';
 import {
   acknowledge,
   type Heard,
@@ -11,7 +11,7 @@ import {
   snapshotAt,
   TestNode,
   type TestNodeOptions,
-} from '../../harness/fixtures/raft-node.js';
+} from '../../harness/fixtures/raft-node.ts';
 
 const MEMBERS = membersOf({ voters: [1, 2, 3] });
 

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import type { Body } from '../../../src/raft/message.js';
-import { acknowledge, leading, settled, TestNode } from '../../harness/fixtures/raft-node.js';
+import type { Body } from '../../../src/raft/message.ts';
+import { acknowledge, leading, settled, TestNode } from '../../harness/fixtures/raft-node.ts';
 
 const REPLIES: readonly Body[] = [
   { type: 'appendReply', index: 1, rejected: false, hintIndex: 0, hintTerm: 0 },

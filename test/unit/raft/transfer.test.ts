@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { Cluster } from '../../harness/fixtures/raft-cluster.js';
-import { acknowledge, candidate, leading, settled, TestNode } from '../../harness/fixtures/raft-node.js';
+import { Cluster } from '../../harness/fixtures/raft-cluster.ts';
+import { acknowledge, candidate, leading, settled, TestNode } from '../../harness/fixtures/raft-node.ts';
 
 describe('leader transfer (thesis 3.10)', () => {
   function transfer(leader: TestNode, to: number): void {

@@ -1,12 +1,12 @@
-import { systemClock } from '../../../src/base/clock.js';
-import { SeqError } from '../../../src/base/errors.js';
+import { systemClock } from '../../../src/base/clock.ts';
+import { SeqError } from '../../../src/base/errors.ts';
 import {
   type GetRouteRequest,
   type GetRouteResponse,
   RouteServiceService,
-} from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { GrpcServer } from '../../../src/rpc/server/server.js';
-import { type CallContext, Handlers } from '../../../src/rpc/server/service.js';
+} from '../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import { GrpcServer } from '../../../src/rpc/server/server.ts';
+import { type CallContext, Handlers } from '../../../src/rpc/server/service.ts';
 
 export type Answer = (request: GetRouteRequest, context: CallContext) => GetRouteResponse | Promise<GetRouteResponse>;
 

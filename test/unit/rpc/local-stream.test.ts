@@ -1,6 +1,6 @@
 import { setImmediate as settle } from 'node:timers/promises';
 import { expect } from 'chai';
-import { LocalStream, UNDELIVERED_MAX } from '../../../src/rpc/local-stream.js';
+import { LocalStream, UNDELIVERED_MAX } from '../../../src/rpc/local-stream.ts';
 
 describe('LocalStream', () => {
   function open() {

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { ReceiveBudget, RECEIVE_BUDGET_BYTES, MessageReader } from '../../../src/rpc/message-reader.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
+import { ReceiveBudget, RECEIVE_BUDGET_BYTES, MessageReader } from '../../../src/rpc/message-reader.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
 
 const MIB = 1024 * 1024;
 

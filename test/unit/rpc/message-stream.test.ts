@@ -4,21 +4,21 @@ import type { AddressInfo } from 'node:net';
 import { gzipSync } from 'node:zlib';
 import { status } from '@grpc/grpc-js';
 import { expect } from 'chai';
-import { systemClock as clock } from '../../../src/base/clock.js';
-import { GrpcChannel } from '../../../src/rpc/client/channel.js';
-import { exchangeCall } from '../../../src/rpc/codec/exchange.js';
-import { asIs } from '../../../src/rpc/codec/protobuf.js';
-import { PREFIX_BYTES, writeMessage } from '../../../src/rpc/message-reader.js';
+import { systemClock as clock } from '../../../src/base/clock.ts';
+import { GrpcChannel } from '../../../src/rpc/client/channel.ts';
+import { exchangeCall } from '../../../src/rpc/codec/exchange.ts';
+import { asIs } from '../../../src/rpc/codec/protobuf.ts';
+import { PREFIX_BYTES, writeMessage } from '../../../src/rpc/message-reader.ts';
 import {
   BURST_MESSAGES_MAX,
   ClientMessages,
   type MessageStream,
   serverMessages,
   UNSENT_MESSAGES_MAX,
-} from '../../../src/rpc/message-stream.js';
-import { GrpcServer } from '../../../src/rpc/server/server.js';
-import { Handlers } from '../../../src/rpc/server/service.js';
-import { nextTurn } from '../../harness/until.js';
+} from '../../../src/rpc/message-stream.ts';
+import { GrpcServer } from '../../../src/rpc/server/server.ts';
+import { Handlers } from '../../../src/rpc/server/service.ts';
+import { nextTurn } from '../../harness/until.ts';
 
 const SIZES = [3_000, 0, 1, 600, 8_000, 16_384, 32_763, 32_764, 70_000];
 

@@ -1,16 +1,16 @@
 import { Metadata } from '@grpc/grpc-js';
 import { expect } from 'chai';
-import { systemClock } from '../../../src/base/clock.js';
-import { SeqError } from '../../../src/base/errors.js';
-import { GrpcChannel } from '../../../src/rpc/client/channel.js';
+import { systemClock } from '../../../src/base/clock.ts';
+import { SeqError } from '../../../src/base/errors.ts';
+import { GrpcChannel } from '../../../src/rpc/client/channel.ts';
 import {
   type GetRouteRequest,
   type GetRouteResponse,
   RouteServiceService,
-} from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { type CallTarget, type OwnName, requireTarget, setTarget } from '../../../src/rpc/misdirected.js';
-import { GrpcServer } from '../../../src/rpc/server/server.js';
-import { Handlers } from '../../../src/rpc/server/service.js';
+} from '../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import { type CallTarget, type OwnName, requireTarget, setTarget } from '../../../src/rpc/misdirected.ts';
+import { GrpcServer } from '../../../src/rpc/server/server.ts';
+import { Handlers } from '../../../src/rpc/server/service.ts';
 
 const OWN = 'a'.repeat(32);
 const FORMER = 'b'.repeat(32);

@@ -2,22 +2,22 @@ import { deepStrictEqual } from 'node:assert';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import protobuf from 'protobufjs';
-import * as health from '../../../src/rpc/gen/grpc/health/v1/health.js';
-import * as admin from '../../../src/rpc/gen/seqsvr/v1/admin.js';
-import * as common from '../../../src/rpc/gen/seqsvr/v1/common.js';
-import * as consoleService from '../../../src/rpc/gen/seqsvr/v1/console.js';
-import * as local from '../../../src/rpc/gen/seqsvr/v1/local.js';
-import * as handoff from '../../../src/rpc/gen/seqsvr/v1/handoff.js';
-import * as inspect from '../../../src/rpc/gen/seqsvr/v1/inspect.js';
-import * as log from '../../../src/rpc/gen/seqsvr/v1/log.js';
-import * as placement from '../../../src/rpc/gen/seqsvr/v1/placement.js';
-import * as raft from '../../../src/rpc/gen/seqsvr/v1/raft.js';
-import * as seq from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import * as store from '../../../src/rpc/gen/seqsvr/v1/store.js';
-import { pathsBelow } from '../../harness/platform.js';
-import { projectRoot } from '../../harness/project-root.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
-import { decodeReference, encodeReference, randomPlain, toGenerated } from '../../harness/fixtures/plain-rpc.js';
+import * as health from '../../../src/rpc/gen/grpc/health/v1/health.ts';
+import * as admin from '../../../src/rpc/gen/seqsvr/v1/admin.ts';
+import * as common from '../../../src/rpc/gen/seqsvr/v1/common.ts';
+import * as consoleService from '../../../src/rpc/gen/seqsvr/v1/console.ts';
+import * as local from '../../../src/rpc/gen/seqsvr/v1/local.ts';
+import * as handoff from '../../../src/rpc/gen/seqsvr/v1/handoff.ts';
+import * as inspect from '../../../src/rpc/gen/seqsvr/v1/inspect.ts';
+import * as log from '../../../src/rpc/gen/seqsvr/v1/log.ts';
+import * as placement from '../../../src/rpc/gen/seqsvr/v1/placement.ts';
+import * as raft from '../../../src/rpc/gen/seqsvr/v1/raft.ts';
+import * as seq from '../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import * as store from '../../../src/rpc/gen/seqsvr/v1/store.ts';
+import { pathsBelow } from '../../harness/platform.ts';
+import { projectRoot } from '../../harness/project-root.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
+import { decodeReference, encodeReference, randomPlain, toGenerated } from '../../harness/fixtures/plain-rpc.ts';
 
 /** The committed code, by the .proto file that it must match. */
 const GENERATED: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {

@@ -1,11 +1,11 @@
 import { Metadata, type ServiceError, status } from '@grpc/grpc-js';
 import { expect } from 'chai';
-import { ERRORS, type ErrorCode, SeqError } from '../../../src/base/errors.js';
-import { atAddress } from '../../../src/client/errors.js';
-import { FinalRefusal } from '../../../src/client/retry-policy.js';
-import { forCaller } from '../../../src/gateway/errors.js';
-import { floorRefusal, isFloorRefusal } from '../../../src/model/operation.js';
-import { errorFromDetail, errorFromWire, errorToDetail, errorToWire, type WireError } from '../../../src/rpc/status.js';
+import { ERRORS, type ErrorCode, SeqError } from '../../../src/base/errors.ts';
+import { atAddress } from '../../../src/client/errors.ts';
+import { FinalRefusal } from '../../../src/client/retry-policy.ts';
+import { forCaller } from '../../../src/gateway/errors.ts';
+import { floorRefusal, isFloorRefusal } from '../../../src/model/operation.ts';
+import { errorFromDetail, errorFromWire, errorToDetail, errorToWire, type WireError } from '../../../src/rpc/status.ts';
 
 describe('gRPC error conversion', () => {
   const codes = Object.keys(ERRORS) as ErrorCode[];

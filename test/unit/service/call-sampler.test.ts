@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { refusalOf, type SeqError } from '../../../src/base/errors.js';
-import { mergeSamples, rowsOf } from '../../../src/cli/seq/busiest.js';
-import { CallSampler } from '../../../src/service/call-sampler.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+import { refusalOf, type SeqError } from '../../../src/base/errors.ts';
+import { mergeSamples, rowsOf } from '../../../src/cli/seq/busiest.ts';
+import { CallSampler } from '../../../src/service/call-sampler.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 const NEXT = { type: 'next', count: 5 } as const;
 

@@ -1,10 +1,10 @@
 import { Metadata, status } from '@grpc/grpc-js';
 import { expect } from 'chai';
-import { SeqError } from '../../../src/base/errors.js';
-import { Handlers } from '../../../src/rpc/server/service.js';
-import { seqService } from '../../../src/service/handlers.js';
-import { RequestBudget } from '../../../src/service/request-budget.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import { Handlers } from '../../../src/rpc/server/service.ts';
+import { seqService } from '../../../src/service/handlers.ts';
+import { RequestBudget } from '../../../src/service/request-budget.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 const KEYS = Array.from({ length: 1_000 }, (_, at) => String(at).padStart(200, 'k'));
 const ITEMS = KEYS.map((value) => ({ counter: { $case: 'key', value }, id: 'a', floor: 0n, after: 0n, seq: 0n }));

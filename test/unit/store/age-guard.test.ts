@@ -1,11 +1,11 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../src/base/errors.js';
-import { AgeGuard, IN_SERVICE_MAX_MS, RECORD_TIME_EVERY_MS } from '../../../src/store/age-guard.js';
-import type { StoreEvent } from '../../../src/store/events.js';
-import type { Command } from '../../../src/store/state/command.js';
-import { YOUNG_MAX_MS } from '../../../src/store/state/data-age.js';
-import { run, TestReplica } from '../../harness/fixtures/store.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import { AgeGuard, IN_SERVICE_MAX_MS, RECORD_TIME_EVERY_MS } from '../../../src/store/age-guard.ts';
+import type { StoreEvent } from '../../../src/store/events.ts';
+import type { Command } from '../../../src/store/state/command.ts';
+import { YOUNG_MAX_MS } from '../../../src/store/state/data-age.ts';
+import { run, TestReplica } from '../../harness/fixtures/store.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;

@@ -1,15 +1,15 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../src/base/errors.js';
-import { makeKeySlots } from '../../../src/model/keys.js';
-import { DEFAULT_POLICY } from '../../../src/model/policy.js';
-import { AUDIT_MAX } from '../../../src/store/state/state.js';
-import { EMPTY_CONF_STATE } from '../../../src/raft/types.js';
-import { Bootstrapper, type BootstrapperOptions } from '../../../src/store/bootstrap.js';
-import type { StoreEvent } from '../../../src/store/events.js';
-import type { Command } from '../../../src/store/state/command.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
-import { CLUSTER_ID, GEOMETRY, INIT, TestReplica } from '../../harness/fixtures/store.js';
-import { nextTurn } from '../../harness/until.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import { makeKeySlots } from '../../../src/model/keys.ts';
+import { DEFAULT_POLICY } from '../../../src/model/policy.ts';
+import { AUDIT_MAX } from '../../../src/store/state/state.ts';
+import { EMPTY_CONF_STATE } from '../../../src/raft/types.ts';
+import { Bootstrapper, type BootstrapperOptions } from '../../../src/store/bootstrap.ts';
+import type { StoreEvent } from '../../../src/store/events.ts';
+import type { Command } from '../../../src/store/state/command.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { CLUSTER_ID, GEOMETRY, INIT, TestReplica } from '../../harness/fixtures/store.ts';
+import { nextTurn } from '../../harness/until.ts';
 
 const uuidOf = (id: number): string => String(id).repeat(32);
 const memberOf = (id: number) => ({ id, name: `s${id}`, peerAddress: `s${id}:7200`, address: `s${id}:7100` });

@@ -1,8 +1,8 @@
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { levelNotesFile, NO_LEVEL_NOTES } from '../../../src/store/cluster-level.js';
-import { TestFolder } from './storage/disk.js';
+import { levelNotesFile, NO_LEVEL_NOTES } from '../../../src/store/cluster-level.ts';
+import { TestFolder } from './storage/disk.ts';
 
 describe('levelNotesFile', () => {
   let folder: TestFolder;

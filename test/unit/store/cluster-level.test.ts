@@ -1,17 +1,17 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../src/base/errors.js';
+import { SeqError } from '../../../src/base/errors.ts';
 import {
   LevelKeeper,
   type LevelNotes,
   type LevelPeer,
   NO_LEVEL_NOTES,
   RISES_AFTER_MS,
-} from '../../../src/store/cluster-level.js';
-import type { StoreEvent } from '../../../src/store/events.js';
-import type { Command } from '../../../src/store/state/command.js';
-import { levelNotesInMemory } from '../../harness/fixtures/level-notes.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
-import { run } from '../../harness/fixtures/store.js';
+} from '../../../src/store/cluster-level.ts';
+import type { StoreEvent } from '../../../src/store/events.ts';
+import type { Command } from '../../../src/store/state/command.ts';
+import { levelNotesInMemory } from '../../harness/fixtures/level-notes.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { run } from '../../harness/fixtures/store.ts';
 
 const HOUR_MS = 3_600_000;
 const A = run('a1');

@@ -1,15 +1,15 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../src/base/errors.js';
-import type { ConfChange } from '../../../src/raft/conf-change.js';
-import type { RaftCore } from '../../../src/raft/core.js';
-import { Progress } from '../../../src/raft/progress.js';
-import { EMPTY_CONF_STATE } from '../../../src/raft/types.js';
-import { GroupAdmin, type GroupPort } from '../../../src/store/membership.js';
-import type { Command } from '../../../src/store/state/command.js';
-import { applyMembershipChange, membershipChangeFrom } from '../../../src/store/state/membership-change.js';
-import { INIT, TestReplica } from '../../harness/fixtures/store.js';
-import { nextTurn } from '../../harness/until.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import type { ConfChange } from '../../../src/raft/conf-change.ts';
+import type { RaftCore } from '../../../src/raft/core.ts';
+import { Progress } from '../../../src/raft/progress.ts';
+import { EMPTY_CONF_STATE } from '../../../src/raft/types.ts';
+import { GroupAdmin, type GroupPort } from '../../../src/store/membership.ts';
+import type { Command } from '../../../src/store/state/command.ts';
+import { applyMembershipChange, membershipChangeFrom } from '../../../src/store/state/membership-change.ts';
+import { INIT, TestReplica } from '../../harness/fixtures/store.ts';
+import { nextTurn } from '../../harness/until.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 const LAST = 5_000;
 const initialMember = (id: number) => ({

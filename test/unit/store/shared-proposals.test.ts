@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import type { AllocId, Incarnation } from '../../../src/model/ids.js';
-import { SharedProposals } from '../../../src/store/shared-proposals.js';
-import type { Command } from '../../../src/store/state/command.js';
+import type { AllocId, Incarnation } from '../../../src/model/ids.ts';
+import { SharedProposals } from '../../../src/store/shared-proposals.ts';
+import type { Command } from '../../../src/store/state/command.ts';
 
 const CALLER = { allocId: 'a' as AllocId, incarnation: 'ab'.repeat(16) as Incarnation };
 const DRAIN = { type: 'drain', ...CALLER, reason: 'stop', atMs: 1 } satisfies Command;

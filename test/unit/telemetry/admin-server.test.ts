@@ -1,10 +1,10 @@
 import { request } from 'node:http';
 import { connect } from 'node:net';
 import { expect } from 'chai';
-import { systemClock as clock } from '../../../src/base/clock.js';
-import { type ErrorCode, SeqError } from '../../../src/base/errors.js';
-import { AdminServer, type AdminServerOptions } from '../../../src/telemetry/admin-server.js';
-import { debugParts } from './debug-fixture.js';
+import { systemClock as clock } from '../../../src/base/clock.ts';
+import { type ErrorCode, SeqError } from '../../../src/base/errors.ts';
+import { AdminServer, type AdminServerOptions } from '../../../src/telemetry/admin-server.ts';
+import { debugParts } from './debug-fixture.ts';
 
 interface Reply {
   readonly status: number;

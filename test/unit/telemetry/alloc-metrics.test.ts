@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { AllocMetrics, type AllocReading } from '../../../src/telemetry/alloc-metrics.js';
-import { Metrics } from '../../../src/telemetry/metrics.js';
-import { readPage } from '../../harness/interfaces/metrics-page.js';
+import { AllocMetrics, type AllocReading } from '../../../src/telemetry/alloc-metrics.ts';
+import { Metrics } from '../../../src/telemetry/metrics.ts';
+import { readPage } from '../../harness/interfaces/metrics-page.ts';
 
 const READING: AllocReading = {
   handedOutCount: 1_000,

@@ -1,7 +1,7 @@
-import { systemClock as clock } from '../../../src/base/clock.js';
-import type { AuditEvent } from '../../../src/rpc/auth/audit.js';
-import { type DebugOptions, Profiler } from '../../../src/telemetry/debug-handler.js';
-import { LogThreshold } from '../../../src/telemetry/log-level.js';
+import { systemClock as clock } from '../../../src/base/clock.ts';
+import type { AuditEvent } from '../../../src/rpc/auth/audit.ts';
+import { type DebugOptions, Profiler } from '../../../src/telemetry/debug-handler.ts';
+import { LogThreshold } from '../../../src/telemetry/log-level.ts';
 
 /**
  * What an admin port shows below /debug: nothing, unless a test brings pages. `audited` gets what was changed or

@@ -3,13 +3,13 @@ import { type IncomingMessage, request } from 'node:http';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { expect } from 'chai';
-import { systemClock } from '../../../src/base/clock.js';
-import { type Principal, ROLES } from '../../../src/rpc/auth/access.js';
-import type { AuditEvent } from '../../../src/rpc/auth/audit.js';
-import { AdminServer } from '../../../src/telemetry/admin-server.js';
-import { DebugHandler, type DebugOptions, type Slice } from '../../../src/telemetry/debug-handler.js';
-import { projectRoot } from '../../harness/project-root.js';
-import { debugParts } from './debug-fixture.js';
+import { systemClock } from '../../../src/base/clock.ts';
+import { type Principal, ROLES } from '../../../src/rpc/auth/access.ts';
+import type { AuditEvent } from '../../../src/rpc/auth/audit.ts';
+import { AdminServer } from '../../../src/telemetry/admin-server.ts';
+import { DebugHandler, type DebugOptions, type Slice } from '../../../src/telemetry/debug-handler.ts';
+import { projectRoot } from '../../harness/project-root.ts';
+import { debugParts } from './debug-fixture.ts';
 
 interface Reply {
   readonly status: number;

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { Metrics } from '../../../src/telemetry/metrics.js';
-import { addDiskMetrics } from '../../../src/telemetry/store-metrics.js';
-import { readPage } from '../../harness/interfaces/metrics-page.js';
-import { eventually, nextTurn } from '../../harness/until.js';
+import { Metrics } from '../../../src/telemetry/metrics.ts';
+import { addDiskMetrics } from '../../../src/telemetry/store-metrics.ts';
+import { readPage } from '../../harness/interfaces/metrics-page.ts';
+import { eventually, nextTurn } from '../../harness/until.ts';
 
 describe('addDiskMetrics', () => {
   const shown = async (metrics: Metrics): Promise<(number | undefined)[]> => {

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { EventLoopLag } from '../../../src/telemetry/event-loop-lag.js';
+import { EventLoopLag } from '../../../src/telemetry/event-loop-lag.ts';
 
 describe('EventLoopLag', () => {
   function start() {

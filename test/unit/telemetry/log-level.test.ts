@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../src/base/errors.js';
-import { OVERRIDE_MAX_MS, LogThreshold, parseLogLevel } from '../../../src/telemetry/log-level.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import { OVERRIDE_MAX_MS, LogThreshold, parseLogLevel } from '../../../src/telemetry/log-level.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 describe('LogThreshold', () => {
   it('isWritten returns true for the configured level and more severe ones', () => {

@@ -3,7 +3,7 @@ import { syncBuiltinESMExports } from 'node:module';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { LogSink } from '../../../src/telemetry/log.js';
+import { LogSink } from '../../../src/telemetry/log.ts';
 
 describe('LogSink', () => {
   const realWrite = fs.writeSync;

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../src/base/errors.js';
-import { type LogLevel, LogThreshold } from '../../../src/telemetry/log-level.js';
-import { createLog, eventLogger } from '../../../src/telemetry/log.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import { type LogLevel, LogThreshold } from '../../../src/telemetry/log-level.ts';
+import { createLog, eventLogger } from '../../../src/telemetry/log.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 type Event =
   | { readonly type: 'maxSeqRaised'; readonly maxSeq: bigint }

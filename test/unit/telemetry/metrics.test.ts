@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { DURATION_BUCKETS } from '../../../src/base/histogram.js';
-import { Metrics } from '../../../src/telemetry/metrics.js';
-import { readPage } from '../../harness/interfaces/metrics-page.js';
+import { DURATION_BUCKETS } from '../../../src/base/histogram.ts';
+import { Metrics } from '../../../src/telemetry/metrics.ts';
+import { readPage } from '../../harness/interfaces/metrics-page.ts';
 
 describe('Metrics', () => {
   const make = (hasProcess = false): Metrics => new Metrics({ version: '1.2.3', hasProcess });

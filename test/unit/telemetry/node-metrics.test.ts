@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { MethodStats } from '../../../src/rpc/server/method-stats.js';
-import { Metrics } from '../../../src/telemetry/metrics.js';
-import { addCallMetrics } from '../../../src/telemetry/node-metrics.js';
-import { readPage } from '../../harness/interfaces/metrics-page.js';
+import { MethodStats } from '../../../src/rpc/server/method-stats.ts';
+import { Metrics } from '../../../src/telemetry/metrics.ts';
+import { addCallMetrics } from '../../../src/telemetry/node-metrics.ts';
+import { readPage } from '../../harness/interfaces/metrics-page.ts';
 
 describe('addCallMetrics', () => {
   const labels = 'grpc_type="unary",grpc_service="seqsvr.v1.SeqService",grpc_method="Next"';

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { DurationCounts } from '../../../src/base/histogram.js';
-import { Metrics } from '../../../src/telemetry/metrics.js';
-import { addRaftMetrics, type RaftStats } from '../../../src/telemetry/store-metrics.js';
-import { readPage } from '../../harness/interfaces/metrics-page.js';
+import { DurationCounts } from '../../../src/base/histogram.ts';
+import { Metrics } from '../../../src/telemetry/metrics.ts';
+import { addRaftMetrics, type RaftStats } from '../../../src/telemetry/store-metrics.ts';
+import { readPage } from '../../harness/interfaces/metrics-page.ts';
 
 const took = (...ms: readonly number[]): DurationCounts => {
   const counts = new DurationCounts();

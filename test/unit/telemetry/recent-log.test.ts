@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { createLog, RECENT_CHARS_MAX, RecentLog } from '../../../src/telemetry/log.js';
+import { createLog, RECENT_CHARS_MAX, RecentLog } from '../../../src/telemetry/log.ts';
 
 describe('the recent log', () => {
   it('keeps the newest lines that fit its limit', () => {

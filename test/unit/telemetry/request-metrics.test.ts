@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { type ErrorCode, ERRORS } from '../../../src/base/errors.js';
-import { DurationCounts } from '../../../src/base/histogram.js';
-import { MethodStats } from '../../../src/rpc/server/method-stats.js';
-import { requestsOf } from '../../../src/telemetry/alloc-metrics.js';
+import { type ErrorCode, ERRORS } from '../../../src/base/errors.ts';
+import { DurationCounts } from '../../../src/base/histogram.ts';
+import { MethodStats } from '../../../src/rpc/server/method-stats.ts';
+import { requestsOf } from '../../../src/telemetry/alloc-metrics.ts';
 
 describe('requestsOf', () => {
   it('sums Exchange operations and unary SeqService calls by result', () => {

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { REASONS } from '../../../src/arbiter/reasons.js';
-import { Metrics } from '../../../src/telemetry/metrics.js';
-import { moveLabel, StoreMetrics, type StoreReading } from '../../../src/telemetry/store-metrics.js';
-import { readPage, type Shown } from '../../harness/interfaces/metrics-page.js';
+import { REASONS } from '../../../src/arbiter/reasons.ts';
+import { Metrics } from '../../../src/telemetry/metrics.ts';
+import { moveLabel, StoreMetrics, type StoreReading } from '../../../src/telemetry/store-metrics.ts';
+import { readPage, type Shown } from '../../harness/interfaces/metrics-page.ts';
 
 const READING: StoreReading = {
   hasLeader: true,

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { DEFAULT_GEOMETRY } from '../../../src/model/geometry.js';
-import { SEQ_MAX, toSeq } from '../../../src/model/ids.js';
-import { MemoryNode } from '../../../src/testing/node.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
+import { DEFAULT_GEOMETRY } from '../../../src/model/geometry.ts';
+import { SEQ_MAX, toSeq } from '../../../src/model/ids.ts';
+import { MemoryNode } from '../../../src/testing/node.ts';
+import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 const TABLE = {
   version: { generation: 1, value: 1 },

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { checkHistory, showViolations, type Violation } from '../../../src/verify/check-history.js';
-import type { RecordedOperation } from '../../../src/verify/history.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
-import { isExplainable } from '../../harness/history/exhaustive.js';
+import { checkHistory, showViolations, type Violation } from '../../../src/verify/check-history.ts';
+import type { RecordedOperation } from '../../../src/verify/history.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
+import { isExplainable } from '../../harness/history/exhaustive.ts';
 import {
   advance,
   current,
@@ -13,7 +13,7 @@ import {
   refused,
   unknown,
   unknownAdvance,
-} from '../../harness/history/histories.js';
+} from '../../harness/history/histories.ts';
 
 describe('checkHistory', () => {
   const rows: readonly { name: string; history: readonly RecordedOperation[]; wrong: readonly Violation['kind'][] }[] =

@@ -1,9 +1,9 @@
 import { inspect } from 'node:util';
 import { expect } from 'chai';
-import { SeqError } from '../../../src/base/errors.js';
-import { operationToLine, type RecordedOperation } from '../../../src/verify/history.js';
-import { advance, current, exact, next, refused, unknown, unknownAdvance } from '../../harness/history/histories.js';
-import { parseHistory } from '../../harness/history/history.js';
+import { SeqError } from '../../../src/base/errors.ts';
+import { operationToLine, type RecordedOperation } from '../../../src/verify/history.ts';
+import { advance, current, exact, next, refused, unknown, unknownAdvance } from '../../harness/history/histories.ts';
+import { parseHistory } from '../../harness/history/history.ts';
 
 const GOOD = operationToLine(next([1, 2], 5n, 3));
 

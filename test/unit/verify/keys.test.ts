@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import { checkHistory, showViolations } from '../../../src/verify/check-history.js';
-import { operationToLine } from '../../../src/verify/history.js';
-import { timelineHtml, windowOf } from '../../../src/verify/timeline.js';
-import { advance, current, exact, forKey, next } from '../../harness/history/histories.js';
-import { parseHistory } from '../../harness/history/history.js';
+import { checkHistory, showViolations } from '../../../src/verify/check-history.ts';
+import { operationToLine } from '../../../src/verify/history.ts';
+import { timelineHtml, windowOf } from '../../../src/verify/timeline.ts';
+import { advance, current, exact, forKey, next } from '../../harness/history/histories.ts';
+import { parseHistory } from '../../harness/history/history.ts';
 
 describe('a history with keys', () => {
   it('round-trips through operationToLine() and parseHistory()', () => {

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { orderOf, ranksOf } from '../../../src/verify/order.js';
-import { SeededRandom } from '../../harness/seeded-random.js';
+import { orderOf, ranksOf } from '../../../src/verify/order.ts';
+import { SeededRandom } from '../../harness/seeded-random.ts';
 
 describe('orderOf', () => {
   const random = new SeededRandom(7);

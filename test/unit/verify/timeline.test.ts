@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { checkHistory } from '../../../src/verify/check-history.js';
-import type { Fault, RecordedOperation } from '../../../src/verify/history.js';
-import { OPERATIONS_MAX, timelineHtml, windowOf } from '../../../src/verify/timeline.js';
-import { next, refused, unknown } from '../../harness/history/histories.js';
+import { checkHistory } from '../../../src/verify/check-history.ts';
+import type { Fault, RecordedOperation } from '../../../src/verify/history.ts';
+import { OPERATIONS_MAX, timelineHtml, windowOf } from '../../../src/verify/timeline.ts';
+import { next, refused, unknown } from '../../harness/history/histories.ts';
 
 /** A number comes twice: the pair is the first and the last; between them others, far more than are drawn. */
 function longHistory(between: number): RecordedOperation[] {

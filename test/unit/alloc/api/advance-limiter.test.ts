@@ -6,13 +6,13 @@ import {
   FREE_COUNT_MAX,
   LIFT_BURST_MS,
   UIDS_MAX,
-} from '../../../../src/alloc/api/limits.js';
-import { DEFAULT_ADVANCE_MAX } from '../../../../src/alloc/counters/counters.js';
-import { SectionAllocator } from '../../../../src/alloc/counters/section-allocator.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import { type Epoch, type SectionId, type Seq, SEQ_MAX, type Slot } from '../../../../src/model/ids.js';
-import { RANGE_COUNT_MAX } from '../../../../src/model/operation.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+} from '../../../../src/alloc/api/limits.ts';
+import { DEFAULT_ADVANCE_MAX } from '../../../../src/alloc/counters/counters.ts';
+import { SectionAllocator } from '../../../../src/alloc/counters/section-allocator.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { type Epoch, type SectionId, type Seq, SEQ_MAX, type Slot } from '../../../../src/model/ids.ts';
+import { RANGE_COUNT_MAX } from '../../../../src/model/operation.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 const BURST = BigInt(DEFAULT_ADVANCE_LIMITS.sectionLiftPerSecond) * BigInt(LIFT_BURST_MS / 1_000);
 

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { BATCH_UIDS_PER_TURN } from '../../../../src/alloc/api/pending-operations.js';
-import { NextManyRequest, NextManyResponse } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { Handlers } from '../../../../src/rpc/server/service.js';
-import { ExchangeFixture } from '../../../harness/fixtures/exchange.js';
+import { BATCH_UIDS_PER_TURN } from '../../../../src/alloc/api/pending-operations.ts';
+import { NextManyRequest, NextManyResponse } from '../../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import { Handlers } from '../../../../src/rpc/server/service.ts';
+import { ExchangeFixture } from '../../../harness/fixtures/exchange.ts';
 
 type Call = {
   readonly request: NextManyRequest;

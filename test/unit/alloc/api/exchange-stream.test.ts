@@ -1,17 +1,17 @@
 import { expect } from 'chai';
-import { FRAMES_PENDING_MAX, COOLDOWN_MS } from '../../../../src/alloc/api/exchange-stream.js';
-import { DEFAULT_ADVANCE_LIMITS, FREE_COUNT_MAX } from '../../../../src/alloc/api/limits.js';
+import { FRAMES_PENDING_MAX, COOLDOWN_MS } from '../../../../src/alloc/api/exchange-stream.ts';
+import { DEFAULT_ADVANCE_LIMITS, FREE_COUNT_MAX } from '../../../../src/alloc/api/limits.ts';
 import {
   PENDING_OPS_MAX,
   ROOM_PER_FRAME_MIN,
   SLOW_OPS_PER_TURN,
-} from '../../../../src/alloc/api/pending-operations.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import type { AllocId, Epoch, SectionId } from '../../../../src/model/ids.js';
-import { COUNTED_HEADER } from '../../../../src/rpc/auth/authenticator.js';
-import { OpsFrame } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { OPS_PER_FRAME_MAX } from '../../../../src/rpc/limits.js';
-import { expectRecovery, SPARE_SECTION } from '../recovery.js';
+} from '../../../../src/alloc/api/pending-operations.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import type { AllocId, Epoch, SectionId } from '../../../../src/model/ids.ts';
+import { COUNTED_HEADER } from '../../../../src/rpc/auth/authenticator.ts';
+import { OpsFrame } from '../../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import { OPS_PER_FRAME_MAX } from '../../../../src/rpc/limits.ts';
+import { expectRecovery, SPARE_SECTION } from '../recovery.ts';
 import {
   ExchangeFixture,
   FakeStream,
@@ -19,7 +19,7 @@ import {
   type FrameOptions,
   type Op,
   shown,
-} from '../../../harness/fixtures/exchange.js';
+} from '../../../harness/fixtures/exchange.ts';
 
 const FULL = OPS_PER_FRAME_MAX;
 const EMPTY: OpsFrame = {

@@ -1,15 +1,15 @@
 import { expect } from 'chai';
-import { AllocServer } from '../../../../src/alloc/server.js';
-import { systemClock as clock } from '../../../../src/base/clock.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import { systemRandom } from '../../../../src/base/random.js';
-import { GrpcChannel } from '../../../../src/rpc/client/channel.js';
-import { exchangeMethod, type OpsClientStream, type OpsReply } from '../../../../src/rpc/codec/exchange.js';
-import { OPS_PER_FRAME_MAX } from '../../../../src/rpc/limits.js';
-import type { GrpcServer } from '../../../../src/rpc/server/server.js';
-import { FakeStore } from '../../../harness/fixtures/fake-store.js';
-import { serveStore, STALL_TOLERANT_TERMS } from '../store-over-wire.js';
-import { frameOf, type FrameOptions, type Op, shown } from '../../../harness/fixtures/exchange.js';
+import { AllocServer } from '../../../../src/alloc/server.ts';
+import { systemClock as clock } from '../../../../src/base/clock.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { systemRandom } from '../../../../src/base/random.ts';
+import { GrpcChannel } from '../../../../src/rpc/client/channel.ts';
+import { exchangeMethod, type OpsClientStream, type OpsReply } from '../../../../src/rpc/codec/exchange.ts';
+import { OPS_PER_FRAME_MAX } from '../../../../src/rpc/limits.ts';
+import type { GrpcServer } from '../../../../src/rpc/server/server.ts';
+import { FakeStore } from '../../../harness/fixtures/fake-store.ts';
+import { serveStore, STALL_TOLERANT_TERMS } from '../store-over-wire.ts';
+import { frameOf, type FrameOptions, type Op, shown } from '../../../harness/fixtures/exchange.ts';
 
 /** A client's end of a stream, one frame at a time. */
 class Caller {

@@ -1,11 +1,11 @@
 import { expect } from 'chai';
-import { FrameServer } from '../../../../src/alloc/api/frame.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import { type Geometry, locate } from '../../../../src/model/geometry.js';
-import { parseUid } from '../../../../src/model/ids.js';
-import { decodeOpsFrame, decodeOpsReply } from '../../../../src/rpc/codec/exchange.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
-import { ExchangeFixture, frameOf, type Op, shown } from '../../../harness/fixtures/exchange.js';
+import { FrameServer } from '../../../../src/alloc/api/frame.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { type Geometry, locate } from '../../../../src/model/geometry.ts';
+import { parseUid } from '../../../../src/model/ids.ts';
+import { decodeOpsFrame, decodeOpsReply } from '../../../../src/rpc/codec/exchange.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
+import { ExchangeFixture, frameOf, type Op, shown } from '../../../harness/fixtures/exchange.ts';
 
 const GEOMETRIES: readonly [string, Geometry][] = [
   ['from 0', { firstUid: 0n, lastUid: 3_999n, uidsPerSection: 1_000 }],

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { DEFAULT_ADVANCE_LIMITS } from '../../../../src/alloc/api/limits.js';
-import type { SectionId } from '../../../../src/model/ids.js';
-import { versionToWire } from '../../../../src/rpc/codec/model.js';
-import { failureOf, KEY_SLOTS, ServiceFixture } from './service-fixture.js';
+import { DEFAULT_ADVANCE_LIMITS } from '../../../../src/alloc/api/limits.ts';
+import type { SectionId } from '../../../../src/model/ids.ts';
+import { versionToWire } from '../../../../src/rpc/codec/model.ts';
+import { failureOf, KEY_SLOTS, ServiceFixture } from './service-fixture.ts';
 
 describe('keys on an AllocSvr', () => {
   let fixture: ServiceFixture;

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { parseUid } from '../../../../src/model/ids.js';
-import { fakeBackend } from '../../../harness/fixtures/backend.js';
-import { ServiceFixture, STABLE_AFTER_MS } from './service-fixture.js';
+import { parseUid } from '../../../../src/model/ids.ts';
+import { fakeBackend } from '../../../harness/fixtures/backend.ts';
+import { ServiceFixture, STABLE_AFTER_MS } from './service-fixture.ts';
 
 const next = (name: bigint | string, floor = 0n) =>
   ({ type: 'next', counter: typeof name === 'string' ? name : parseUid(name), count: 1, floor }) as const;

@@ -1,18 +1,18 @@
 import { expect } from 'chai';
-import { BATCH_UIDS_PER_TURN, serveBatch, serveBatchInTurns } from '../../../../src/alloc/api/pending-operations.js';
-import { AllocNode } from '../../../../src/alloc/node.js';
-import type { CounterLocation } from '../../../../src/alloc/types.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import type { Outcome } from '../../../../src/model/operation.js';
-import { NextManyResponse } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { FairQueue } from '../../../../src/base/scheduler.js';
-import type { AllocId, SectionId, Slot } from '../../../../src/model/ids.js';
-import type { OperationOf } from '../../../../src/model/operation.js';
-import { encodeItems } from '../../../../src/service/codec.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
-import { FakeStore, UNKNOWN } from '../../../harness/fixtures/fake-store.js';
-import { expectRecovery } from '../recovery.js';
+import { BATCH_UIDS_PER_TURN, serveBatch, serveBatchInTurns } from '../../../../src/alloc/api/pending-operations.ts';
+import { AllocNode } from '../../../../src/alloc/node.ts';
+import type { CounterLocation } from '../../../../src/alloc/types.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import type { Outcome } from '../../../../src/model/operation.ts';
+import { NextManyResponse } from '../../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import { FairQueue } from '../../../../src/base/scheduler.ts';
+import type { AllocId, SectionId, Slot } from '../../../../src/model/ids.ts';
+import type { OperationOf } from '../../../../src/model/operation.ts';
+import { encodeItems } from '../../../../src/service/codec.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
+import { FakeStore, UNKNOWN } from '../../../harness/fixtures/fake-store.ts';
+import { expectRecovery } from '../recovery.ts';
 
 type Next = OperationOf<'next', CounterLocation>;
 

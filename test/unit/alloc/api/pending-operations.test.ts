@@ -1,10 +1,10 @@
 import { expect } from 'chai';
-import { PendingOperations, SLOW_OPS_PER_TURN, type WaitingOp } from '../../../../src/alloc/api/pending-operations.js';
-import type { AllocNode } from '../../../../src/alloc/node.js';
-import { systemClock } from '../../../../src/base/clock.js';
-import { FairQueue } from '../../../../src/base/scheduler.js';
-import type { Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.js';
-import type { Allocation } from '../../../../src/model/operation.js';
+import { PendingOperations, SLOW_OPS_PER_TURN, type WaitingOp } from '../../../../src/alloc/api/pending-operations.ts';
+import type { AllocNode } from '../../../../src/alloc/node.ts';
+import { systemClock } from '../../../../src/base/clock.ts';
+import { FairQueue } from '../../../../src/base/scheduler.ts';
+import type { Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.ts';
+import type { Allocation } from '../../../../src/model/operation.ts';
 
 const FRAMES = 30;
 

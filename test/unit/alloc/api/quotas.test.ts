@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { CALLERS_MAX, RETRY_AFTER_MAX_MS, Quotas, callerQuotas } from '../../../../src/alloc/api/limits.js';
-import { SeqError } from '../../../../src/base/errors.js';
+import { CALLERS_MAX, RETRY_AFTER_MAX_MS, Quotas, callerQuotas } from '../../../../src/alloc/api/limits.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
 
 const LIMITS = { operationsPerSecond: 100, numbersPerSecond: 1_000, burstMs: 1_000 };
 

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { CHECKS_PER_SWEEP, UNSPREAD_WATCHES_MAX } from '../../../../src/alloc/api/watchers.js';
-import { SettleOutcome } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { UNKNOWN } from '../../../harness/fixtures/fake-store.js';
+import { CHECKS_PER_SWEEP, UNSPREAD_WATCHES_MAX } from '../../../../src/alloc/api/watchers.ts';
+import { SettleOutcome } from '../../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import { UNKNOWN } from '../../../harness/fixtures/fake-store.ts';
 import {
   counterOf,
   failureOf,
@@ -11,7 +11,7 @@ import {
   ServiceFixture,
   STABLE_AFTER_MS,
   WRITE_TIMEOUT_MS,
-} from './service-fixture.js';
+} from './service-fixture.ts';
 
 describe('readers of an AllocSvr', () => {
   const on = 7n;

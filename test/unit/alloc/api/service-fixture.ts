@@ -1,12 +1,12 @@
 import { EventEmitter } from 'node:events';
 import { Metadata, type MethodDefinition, status } from '@grpc/grpc-js';
-import { type KeySlots, locateKey } from '../../../../src/model/keys.js';
-import { stableAfterMsOf } from '../../../../src/model/stable.js';
-import { OP_KIND, RESULT_KIND } from '../../../../src/rpc/codec/exchange.js';
-import * as wire from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { Handlers } from '../../../../src/rpc/server/service.js';
-import { expectIdle, standing } from '../../../harness/idle.js';
-import { ExchangeFixture, shown } from '../../../harness/fixtures/exchange.js';
+import { type KeySlots, locateKey } from '../../../../src/model/keys.ts';
+import { stableAfterMsOf } from '../../../../src/model/stable.ts';
+import { OP_KIND, RESULT_KIND } from '../../../../src/rpc/codec/exchange.ts';
+import * as wire from '../../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import { Handlers } from '../../../../src/rpc/server/service.ts';
+import { expectIdle, standing } from '../../../harness/idle.ts';
+import { ExchangeFixture, shown } from '../../../harness/fixtures/exchange.ts';
 
 export const WRITE_TIMEOUT_MS = 1_000;
 export const STABLE_AFTER_MS = stableAfterMsOf({ writeTimeoutMs: WRITE_TIMEOUT_MS });

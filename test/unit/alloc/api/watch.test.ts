@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { CHECKS_PER_SWEEP, FULL_CHECK_EVERY_MAX_MS, UNSPREAD_WATCHES_MAX } from '../../../../src/alloc/api/watchers.js';
-import { TRACK_IDLE_MS } from '../../../../src/alloc/readers/stability.js';
-import { WATCHES_PER_STREAM_MAX } from '../../../../src/rpc/limits.js';
-import { counterOf, type FakeWatch, ServiceFixture, STABLE_AFTER_MS } from './service-fixture.js';
+import { CHECKS_PER_SWEEP, FULL_CHECK_EVERY_MAX_MS, UNSPREAD_WATCHES_MAX } from '../../../../src/alloc/api/watchers.ts';
+import { TRACK_IDLE_MS } from '../../../../src/alloc/readers/stability.ts';
+import { WATCHES_PER_STREAM_MAX } from '../../../../src/rpc/limits.ts';
+import { counterOf, type FakeWatch, ServiceFixture, STABLE_AFTER_MS } from './service-fixture.ts';
 
 describe('early readers of an AllocSvr', () => {
   const counter = counterOf(7n);

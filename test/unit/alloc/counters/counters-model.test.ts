@@ -1,9 +1,9 @@
 import { createHash } from 'node:crypto';
 import { expect } from 'chai';
-import { ADVANCE_MAX, type CounterPages, SectionCounters } from '../../../../src/alloc/counters/counters.js';
-import { SLOTS_PER_PAGE } from '../../../../src/alloc/counters/page.js';
-import { type Seq, SEQ_MAX, type Slot } from '../../../../src/model/ids.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
+import { ADVANCE_MAX, type CounterPages, SectionCounters } from '../../../../src/alloc/counters/counters.ts';
+import { SLOTS_PER_PAGE } from '../../../../src/alloc/counters/page.ts';
+import { type Seq, SEQ_MAX, type Slot } from '../../../../src/model/ids.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
 
 const seq = (value: bigint): Seq => value as Seq;
 

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { SectionCounters } from '../../../../src/alloc/counters/counters.js';
-import { SLOTS_PER_PAGE, SPARSE_UID_PAGES } from '../../../../src/alloc/counters/page.js';
-import { type Seq, SEQ_MAX, type Slot } from '../../../../src/model/ids.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
+import { SectionCounters } from '../../../../src/alloc/counters/counters.ts';
+import { SLOTS_PER_PAGE, SPARSE_UID_PAGES } from '../../../../src/alloc/counters/page.ts';
+import { type Seq, SEQ_MAX, type Slot } from '../../../../src/model/ids.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
 
 const seq = (value: bigint): Seq => value as Seq;
 const slot = (value: number): Slot => value as Slot;

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { CallRate, hottest } from '../../../../src/alloc/counters/preallocator.js';
-import type { SectionId } from '../../../../src/model/ids.js';
+import { CallRate, hottest } from '../../../../src/alloc/counters/preallocator.ts';
+import type { SectionId } from '../../../../src/model/ids.ts';
 
 describe('CallRate', () => {
   it('converges to a steady rate, and decays with a time constant of 10 s', () => {

@@ -1,15 +1,15 @@
 import { expect } from 'chai';
-import { ADVANCE_MAX } from '../../../../src/alloc/counters/counters.js';
-import type { CounterPages } from '../../../../src/alloc/counters/counters.js';
-import { SectionAllocator } from '../../../../src/alloc/counters/section-allocator.js';
-import { toRanges } from '../../../../src/alloc/handoff/releaser.js';
-import { LONG_AGO, Timeline } from '../../../../src/alloc/readers/timeline.js';
-import { optional } from '../../../../src/base/errors.js';
-import { CEILINGS_PER_SECTION_MAX } from '../../../../src/model/ceilings.js';
-import type { Slot } from '../../../../src/model/ids.js';
-import { DEFAULT_KEY_SLOT_COUNT, makeKeySlots } from '../../../../src/model/keys.js';
-import { INIT, run, section, TestReplica } from '../../../harness/fixtures/store.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { ADVANCE_MAX } from '../../../../src/alloc/counters/counters.ts';
+import type { CounterPages } from '../../../../src/alloc/counters/counters.ts';
+import { SectionAllocator } from '../../../../src/alloc/counters/section-allocator.ts';
+import { toRanges } from '../../../../src/alloc/handoff/releaser.ts';
+import { LONG_AGO, Timeline } from '../../../../src/alloc/readers/timeline.ts';
+import { optional } from '../../../../src/base/errors.ts';
+import { CEILINGS_PER_SECTION_MAX } from '../../../../src/model/ceilings.ts';
+import type { Slot } from '../../../../src/model/ids.ts';
+import { DEFAULT_KEY_SLOT_COUNT, makeKeySlots } from '../../../../src/model/keys.ts';
+import { INIT, run, section, TestReplica } from '../../../harness/fixtures/store.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 const OWNER = run('a1');
 const SECTION = section(70);

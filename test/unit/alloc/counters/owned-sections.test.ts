@@ -1,10 +1,10 @@
 import { expect } from 'chai';
-import { SectionCounters } from '../../../../src/alloc/counters/counters.js';
-import { OwnedSections } from '../../../../src/alloc/counters/owned-sections.js';
-import { SectionAllocator } from '../../../../src/alloc/counters/section-allocator.js';
-import type { AllocId, Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.js';
-import type { WindowRange } from '../../../../src/model/window.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { SectionCounters } from '../../../../src/alloc/counters/counters.ts';
+import { OwnedSections } from '../../../../src/alloc/counters/owned-sections.ts';
+import { SectionAllocator } from '../../../../src/alloc/counters/section-allocator.ts';
+import type { AllocId, Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.ts';
+import type { WindowRange } from '../../../../src/model/window.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 function run(
   firstSection: number,

@@ -9,10 +9,10 @@ import {
   slotCountOf,
   SLOTS_PER_PAGE,
   UID_PAGES,
-} from '../../../../src/alloc/counters/page.js';
-import { SEQ_MAX } from '../../../../src/model/ids.js';
-import { encodedPage } from '../../../harness/encoded-page.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
+} from '../../../../src/alloc/counters/page.ts';
+import { SEQ_MAX } from '../../../../src/model/ids.ts';
+import { encodedPage } from '../../../harness/encoded-page.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
 
 const narrow = (...distances: number[]): Uint32Array => {
   const page = new Uint32Array(SLOTS_PER_PAGE);

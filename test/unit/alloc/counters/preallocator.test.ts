@@ -4,9 +4,9 @@ import {
   Preallocator,
   RAISE_AHEAD_MAX_MS,
   RAISE_AHEAD_MIN_MS,
-} from '../../../../src/alloc/counters/preallocator.js';
-import { type Seq, SEQ_MAX } from '../../../../src/model/ids.js';
-import { RAISE_AHEAD_MAX } from '../../../../src/model/window.js';
+} from '../../../../src/alloc/counters/preallocator.ts';
+import { type Seq, SEQ_MAX } from '../../../../src/model/ids.ts';
+import { RAISE_AHEAD_MAX } from '../../../../src/model/window.ts';
 
 const seq = (value: bigint | number): Seq => BigInt(value) as Seq;
 const fresh = (raiseBy = 10_000n, aheadMs = DEFAULT_RAISE_AHEAD_MS) =>

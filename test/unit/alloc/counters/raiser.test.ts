@@ -1,12 +1,12 @@
 import { expect } from 'chai';
-import { Raiser } from '../../../../src/alloc/counters/raiser.js';
-import { SectionAllocator } from '../../../../src/alloc/counters/section-allocator.js';
-import type { AllocEvent } from '../../../../src/alloc/events.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import type { Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.js';
-import type { RaiseItem, RaiseAnswer } from '../../../../src/store/client/client.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { Raiser } from '../../../../src/alloc/counters/raiser.ts';
+import { SectionAllocator } from '../../../../src/alloc/counters/section-allocator.ts';
+import type { AllocEvent } from '../../../../src/alloc/events.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import type { Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.ts';
+import type { RaiseItem, RaiseAnswer } from '../../../../src/store/client/client.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 interface Request {
   readonly raises: readonly RaiseItem[];

@@ -3,11 +3,11 @@ import {
   type AllocatorOptions,
   SectionAllocator,
   WAITERS_PER_SECTION_MAX,
-} from '../../../../src/alloc/counters/section-allocator.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import type { Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.js';
-import { RAISE_DELTA_MAX } from '../../../../src/model/window.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+} from '../../../../src/alloc/counters/section-allocator.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import type { Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.ts';
+import { RAISE_DELTA_MAX } from '../../../../src/model/window.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 const slot = (value: number): Slot => value as Slot;
 

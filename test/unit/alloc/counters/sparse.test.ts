@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import { SectionCounters } from '../../../../src/alloc/counters/counters.js';
-import { digestOf, hashPage, KEY_PAGES, SPARSE_UID_PAGES, UID_PAGES } from '../../../../src/alloc/counters/page.js';
-import { CounterAssembler } from '../../../../src/alloc/handoff/receiver.js';
-import { type Epoch, type SectionId, type Seq, SEQ_MAX, type Slot } from '../../../../src/model/ids.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
+import { SectionCounters } from '../../../../src/alloc/counters/counters.ts';
+import { digestOf, hashPage, KEY_PAGES, SPARSE_UID_PAGES, UID_PAGES } from '../../../../src/alloc/counters/page.ts';
+import { CounterAssembler } from '../../../../src/alloc/handoff/receiver.ts';
+import { type Epoch, type SectionId, type Seq, SEQ_MAX, type Slot } from '../../../../src/model/ids.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
 
 describe('sparse counters', () => {
   for (const isKeySection of [false, true]) {

@@ -1,16 +1,16 @@
 import { expect } from 'chai';
-import type { AllocEvent } from '../../../../src/alloc/events.js';
+import type { AllocEvent } from '../../../../src/alloc/events.ts';
 import {
   BATCH_SECTIONS_MAX,
   BATCH_SECTIONS_MIN,
   BATCH_WATCHERS,
   PAUSE_MS_PER_WATCHER,
-} from '../../../../src/alloc/handoff/limits.js';
-import { INSTALL_LIMIT_MS } from '../../../../src/alloc/handoff/receiver.js';
-import type { CounterChunk } from '../../../../src/alloc/handoff/sender.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import type { Epoch, SectionId } from '../../../../src/model/ids.js';
-import { HandoffFixture, type TestAlloc } from './fixture.js';
+} from '../../../../src/alloc/handoff/limits.ts';
+import { INSTALL_LIMIT_MS } from '../../../../src/alloc/handoff/receiver.ts';
+import type { CounterChunk } from '../../../../src/alloc/handoff/sender.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import type { Epoch, SectionId } from '../../../../src/model/ids.ts';
+import { HandoffFixture, type TestAlloc } from './fixture.ts';
 
 const UIDS_PER_SECTION = 100_000;
 

@@ -2,10 +2,10 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'n
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { sealedFrom, SectionCounters } from '../../../../src/alloc/counters/counters.js';
-import { CountersFile } from '../../../../src/alloc/handoff/counters-file.js';
-import type { AllocId, Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.js';
-import { onEachSync } from '../../../harness/sync-record.js';
+import { sealedFrom, SectionCounters } from '../../../../src/alloc/counters/counters.ts';
+import { CountersFile } from '../../../../src/alloc/handoff/counters-file.ts';
+import type { AllocId, Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.ts';
+import { onEachSync } from '../../../harness/sync-record.ts';
 
 const CLUSTER = 'c'.repeat(32);
 const UID_COUNT = 2500;

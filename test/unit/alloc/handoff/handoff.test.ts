@@ -1,12 +1,12 @@
 import { expect } from 'chai';
-import { digestOf, hashPage } from '../../../../src/alloc/counters/page.js';
-import type { AllocEvent } from '../../../../src/alloc/events.js';
-import { INSTALL_LIMIT_MS } from '../../../../src/alloc/handoff/receiver.js';
-import type { CounterChunk } from '../../../../src/alloc/handoff/sender.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import type { Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.js';
-import { NO_SETS } from '../../../../src/model/sets.js';
-import { HandoffFixture, type TestAlloc } from './fixture.js';
+import { digestOf, hashPage } from '../../../../src/alloc/counters/page.ts';
+import type { AllocEvent } from '../../../../src/alloc/events.ts';
+import { INSTALL_LIMIT_MS } from '../../../../src/alloc/handoff/receiver.ts';
+import type { CounterChunk } from '../../../../src/alloc/handoff/sender.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import type { Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.ts';
+import { NO_SETS } from '../../../../src/model/sets.ts';
+import { HandoffFixture, type TestAlloc } from './fixture.ts';
 
 const UNKNOWN = new SeqError('TIMEOUT', 'no answer');
 

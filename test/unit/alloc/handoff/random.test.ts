@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import type { SectionId, Slot } from '../../../../src/model/ids.js';
-import { HandoffFixture, type TestAlloc } from './fixture.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import type { SectionId, Slot } from '../../../../src/model/ids.ts';
+import { HandoffFixture, type TestAlloc } from './fixture.ts';
 
 const SECTIONS = 4;
 /** Few uids on few pages, so that they meet. */

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import type { SectionId, Slot } from '../../../../src/model/ids.js';
-import { stableAfterMsOf } from '../../../../src/model/stable.js';
-import { HandoffFixture, type TestAlloc } from './fixture.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import type { SectionId, Slot } from '../../../../src/model/ids.ts';
+import { stableAfterMsOf } from '../../../../src/model/stable.ts';
+import { HandoffFixture, type TestAlloc } from './fixture.ts';
 
 const STABLE_AFTER_MS = stableAfterMsOf({ driftPpm: 10_000 });
 /** Long enough for a move, including a second pull. */

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { HandoffReceiver } from '../../../../src/alloc/handoff/receiver.js';
-import { parseAllocId, type SectionId, toEpoch } from '../../../../src/model/ids.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { HandoffReceiver } from '../../../../src/alloc/handoff/receiver.ts';
+import { parseAllocId, type SectionId, toEpoch } from '../../../../src/model/ids.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 describe('HandoffReceiver', () => {
   it('pulls the first sections of each owner, even from a range too long to list', async () => {

@@ -1,19 +1,19 @@
 import { expect } from 'chai';
-import type { IdleRange } from '../../../../src/alloc/counters/owned-sections.js';
-import { SectionAllocator } from '../../../../src/alloc/counters/section-allocator.js';
-import { BATCH_IDLE_SECTIONS, BATCH_SECTIONS_MAX } from '../../../../src/alloc/handoff/limits.js';
+import type { IdleRange } from '../../../../src/alloc/counters/owned-sections.ts';
+import { SectionAllocator } from '../../../../src/alloc/counters/section-allocator.ts';
+import { BATCH_IDLE_SECTIONS, BATCH_SECTIONS_MAX } from '../../../../src/alloc/handoff/limits.ts';
 import {
   OVERLAP_AFTER_MS,
   Releaser,
   RELEASES_IN_FLIGHT_MAX,
   toRanges,
-} from '../../../../src/alloc/handoff/releaser.js';
-import { sleep } from '../../../../src/base/clock.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import type { Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.js';
-import type { Assignment, ReleasedRun, ReleaseOutcome } from '../../../../src/store/client/client.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+} from '../../../../src/alloc/handoff/releaser.ts';
+import { sleep } from '../../../../src/base/clock.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import type { Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.ts';
+import type { Assignment, ReleasedRun, ReleaseOutcome } from '../../../../src/store/client/client.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 describe('Releaser', () => {
   let clock: VirtualClock;

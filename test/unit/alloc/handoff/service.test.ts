@@ -1,9 +1,9 @@
 import { EventEmitter } from 'node:events';
 import { expect } from 'chai';
-import type { HandoffSender, Sink } from '../../../../src/alloc/handoff/sender.js';
-import { handoffService, pullOver } from '../../../../src/alloc/handoff/service.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import type { Handlers } from '../../../../src/rpc/server/service.js';
+import type { HandoffSender, Sink } from '../../../../src/alloc/handoff/sender.ts';
+import { handoffService, pullOver } from '../../../../src/alloc/handoff/service.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import type { Handlers } from '../../../../src/rpc/server/service.ts';
 
 const CHUNK = { pages: [], sealed: [], refused: [] };
 const CHUNKS = 50;

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { CLOCK_CHECK_EVERY_MS, AnomalyDetector } from '../../../../src/alloc/lease/serving-guard.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { CLOCK_CHECK_EVERY_MS, AnomalyDetector } from '../../../../src/alloc/lease/serving-guard.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 describe('AnomalyDetector', () => {
   let clock: VirtualClock;

@@ -1,11 +1,11 @@
 import { expect } from 'chai';
-import type { AllocEvent } from '../../../../src/alloc/events.js';
+import type { AllocEvent } from '../../../../src/alloc/events.ts';
 import {
   ClockMonitor,
   CLOCK_CHECK_EVERY_MS,
   CLOCK_CHECK_IDLE_EVERY_MS,
-} from '../../../../src/alloc/lease/serving-guard.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+} from '../../../../src/alloc/lease/serving-guard.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 const MARGIN_MS = 100;
 

@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import type { AllocEvent } from '../../../../src/alloc/events.js';
-import { LeaseKeeper, type LeaseKeeperOptions } from '../../../../src/alloc/lease/lease-keeper.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import type { Renewal, RenewCall } from '../../../../src/store/client/client.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import type { AllocEvent } from '../../../../src/alloc/events.ts';
+import { LeaseKeeper, type LeaseKeeperOptions } from '../../../../src/alloc/lease/lease-keeper.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import type { Renewal, RenewCall } from '../../../../src/store/client/client.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 interface Attempt {
   readonly sentAtMs: number;

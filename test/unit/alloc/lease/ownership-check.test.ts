@@ -1,14 +1,14 @@
 import { expect } from 'chai';
-import type { AllocEvent } from '../../../../src/alloc/events.js';
+import type { AllocEvent } from '../../../../src/alloc/events.ts';
 import {
   type SectionEpoch,
   STRICT_WAITERS_MAX,
   OwnershipConfirmer,
-} from '../../../../src/alloc/lease/ownership-check.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import type { Epoch, SectionId } from '../../../../src/model/ids.js';
-import type { OwnedSection, StoreCall } from '../../../../src/store/client/client.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+} from '../../../../src/alloc/lease/ownership-check.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import type { Epoch, SectionId } from '../../../../src/model/ids.ts';
+import type { OwnedSection, StoreCall } from '../../../../src/store/client/client.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 interface Round {
   readonly sections: readonly OwnedSection[];

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { PROBE_EVERY_MS, Prober, SAVED_NAME_COUNTS_AFTER_MS } from '../../../../src/alloc/lease/prober.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { PROBE_EVERY_MS, Prober, SAVED_NAME_COUNTS_AFTER_MS } from '../../../../src/alloc/lease/prober.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 describe('Prober', () => {
   /** Probes a:1, which fails after its first probe, and b:1, which always fails. */

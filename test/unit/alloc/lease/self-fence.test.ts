@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import { SelfFence, type Suspect } from '../../../../src/alloc/lease/ownership-check.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import type { Epoch, SectionId } from '../../../../src/model/ids.js';
-import type { OwnedSection } from '../../../../src/store/client/client.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { SelfFence, type Suspect } from '../../../../src/alloc/lease/ownership-check.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import type { Epoch, SectionId } from '../../../../src/model/ids.ts';
+import type { OwnedSection } from '../../../../src/store/client/client.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 interface RaiseRequest {
   readonly sections: readonly OwnedSection[];

@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import { TableWatch } from '../../../../src/alloc/lease/table-watch.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import type { Assignment, WatchHandlers } from '../../../../src/store/client/client.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { TableWatch } from '../../../../src/alloc/lease/table-watch.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import type { Assignment, WatchHandlers } from '../../../../src/store/client/client.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 describe('TableWatch', () => {
   let clock: VirtualClock;

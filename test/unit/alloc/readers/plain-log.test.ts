@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import { CHAIN_MASK, PlainLog } from '../../../../src/alloc/readers/plain-log.js';
-import { type Bucket, LONG_AGO, Timeline } from '../../../../src/alloc/readers/timeline.js';
-import type { SectionId, Slot } from '../../../../src/model/ids.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { CHAIN_MASK, PlainLog } from '../../../../src/alloc/readers/plain-log.ts';
+import { type Bucket, LONG_AGO, Timeline } from '../../../../src/alloc/readers/timeline.ts';
+import type { SectionId, Slot } from '../../../../src/model/ids.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 const SECTIONS = [0, 1, 900] as SectionId[];
 /** The last three share a chain. */

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { SettledLog, type Verdict } from '../../../../src/alloc/readers/settled-log.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
+import { SettledLog, type Verdict } from '../../../../src/alloc/readers/settled-log.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
 
 const IDS = [
   'a',

@@ -1,14 +1,14 @@
 import { expect } from 'chai';
-import { holdsFromWire, holdsToWire } from '../../../../src/alloc/handoff/holds.js';
-import { CHAIN_MASK } from '../../../../src/alloc/readers/plain-log.js';
-import { STABILITY_LIMITS, StabilityTracker, TRACK_IDLE_MS } from '../../../../src/alloc/readers/stability.js';
-import { LONG_AGO, Timeline } from '../../../../src/alloc/readers/timeline.js';
-import type { Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.js';
-import { RECENT_RANGES_MAX } from '../../../../src/model/recent.js';
-import { stableAfterMsOf } from '../../../../src/model/stable.js';
-import type { WindowRange } from '../../../../src/model/window.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { holdsFromWire, holdsToWire } from '../../../../src/alloc/handoff/holds.ts';
+import { CHAIN_MASK } from '../../../../src/alloc/readers/plain-log.ts';
+import { STABILITY_LIMITS, StabilityTracker, TRACK_IDLE_MS } from '../../../../src/alloc/readers/stability.ts';
+import { LONG_AGO, Timeline } from '../../../../src/alloc/readers/timeline.ts';
+import type { Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.ts';
+import { RECENT_RANGES_MAX } from '../../../../src/model/recent.ts';
+import { stableAfterMsOf } from '../../../../src/model/stable.ts';
+import type { WindowRange } from '../../../../src/model/window.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 const DRIFT = 0.2;
 const TERMS = { writeTimeoutMs: 1_000, driftPpm: DRIFT * 1e6, marginMs: 1 };

@@ -1,10 +1,10 @@
 import { expect } from 'chai';
-import { alarmRows } from '../../../../src/cli/alarm/command.js';
-import { allocAlarms, storeAlarms } from '../../../../src/daemon/alarms.js';
-import { ActiveAlarms } from '../../../../src/model/alarms.js';
-import { toEpoch, toSectionId, toSeq } from '../../../../src/model/ids.js';
-import { GetStatusResponse, StoreStatus } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { alarmRows } from '../../../../src/cli/alarm/command.ts';
+import { allocAlarms, storeAlarms } from '../../../../src/daemon/alarms.ts';
+import { ActiveAlarms } from '../../../../src/model/alarms.ts';
+import { toEpoch, toSectionId, toSeq } from '../../../../src/model/ids.ts';
+import { GetStatusResponse, StoreStatus } from '../../../../src/rpc/gen/seqsvr/v1/admin.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 describe('alarms of a node', () => {
   const told = (board: ActiveAlarms): string[] => board.alarms.map(({ kind, what }) => `${kind} ${what}`);

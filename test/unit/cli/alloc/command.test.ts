@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { drainProgress } from '../../../../src/cli/alloc/command.js';
-import { allocRow } from '../../../../src/cli/print/placement-rows.js';
-import { parseAllocId } from '../../../../src/model/ids.js';
-import type { AllocView } from '../../../../src/rpc/gen/seqsvr/v1/placement.js';
+import { drainProgress } from '../../../../src/cli/alloc/command.ts';
+import { allocRow } from '../../../../src/cli/print/placement-rows.ts';
+import { parseAllocId } from '../../../../src/model/ids.ts';
+import type { AllocView } from '../../../../src/rpc/gen/seqsvr/v1/placement.ts';
 
 const NAME = parseAllocId('a1');
 

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { Canceller } from '../../../../src/base/cancellation.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import type { BenchClient } from '../../../../src/cli/bench/load.js';
+import { Canceller } from '../../../../src/base/cancellation.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import type { BenchClient } from '../../../../src/cli/bench/load.ts';
 import {
   bench,
   type BenchArgs,
@@ -11,10 +11,10 @@ import {
   parseLoad,
   perfText,
   runBench,
-} from '../../../../src/cli/bench/command.js';
-import { MemorySeqServer } from '../../../../src/client/testing.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
-import { turningClock, whileTimePasses } from '../turning-clock.js';
+} from '../../../../src/cli/bench/command.ts';
+import { MemorySeqServer } from '../../../../src/client/testing.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
+import { turningClock, whileTimePasses } from '../turning-clock.ts';
 
 const ARGS: BenchArgs = {
   endpoints: [],

@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import { Canceller } from '../../../../src/base/cancellation.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import { LoadStats, type LoadOptions, GRACE_PERIOD_MS, runLoad } from '../../../../src/cli/bench/load.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
-import { turningClock, whileTimePasses } from '../turning-clock.js';
+import { Canceller } from '../../../../src/base/cancellation.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { LoadStats, type LoadOptions, GRACE_PERIOD_MS, runLoad } from '../../../../src/cli/bench/load.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
+import { turningClock, whileTimePasses } from '../turning-clock.ts';
 
 describe('runLoad', () => {
   it('starts ratePerSecond calls per second at even intervals until durationMs ends', async () => {

@@ -3,11 +3,11 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'no
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { createCa, createLeaf, inspectCerts, type LeafArgs, certificateRow } from '../../../../src/cli/cert/command.js';
-import { runProgram } from '../../../../src/cli/program.js';
-import { principalOfAltNames } from '../../../../src/rpc/auth/access.js';
-import { expectMode } from '../../../harness/platform.js';
-import { errorOf } from '../../rpc/fixture.js';
+import { createCa, createLeaf, inspectCerts, type LeafArgs, certificateRow } from '../../../../src/cli/cert/command.ts';
+import { runProgram } from '../../../../src/cli/program.ts';
+import { principalOfAltNames } from '../../../../src/rpc/auth/access.ts';
+import { expectMode } from '../../../harness/platform.ts';
+import { errorOf } from '../../rpc/fixture.ts';
 
 const DAY_MS = 86_400_000;
 

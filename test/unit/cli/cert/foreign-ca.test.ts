@@ -3,13 +3,13 @@ import { existsSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { createLeaf, inspectCerts, type LeafArgs } from '../../../../src/cli/cert/command.js';
-import { checkHandshake, checkTlsSetup, type TlsSetup } from '../../../../src/cli/doctor/tls.js';
-import { readPemFile } from '../../../../src/daemon/tls-files.js';
-import { usableMaterial } from '../../../../src/rpc/auth/tls-material.js';
-import { TlsIdentity } from '../../../../src/rpc/auth/tls.js';
-import { errorOf } from '../../rpc/fixture.js';
-import { skip } from '../../../harness/skip.js';
+import { createLeaf, inspectCerts, type LeafArgs } from '../../../../src/cli/cert/command.ts';
+import { checkHandshake, checkTlsSetup, type TlsSetup } from '../../../../src/cli/doctor/tls.ts';
+import { readPemFile } from '../../../../src/daemon/tls-files.ts';
+import { usableMaterial } from '../../../../src/rpc/auth/tls-material.ts';
+import { TlsIdentity } from '../../../../src/rpc/auth/tls.ts';
+import { errorOf } from '../../rpc/fixture.ts';
+import { skip } from '../../../harness/skip.ts';
 
 interface Made {
   readonly subject?: string;

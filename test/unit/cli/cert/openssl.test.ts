@@ -4,13 +4,13 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { systemRandom as random } from '../../../../src/base/random.js';
-import { type KeyedCertificate, makeCa, makeLeaf } from '../../../../src/cli/cert/x509.js';
-import { tryHandshake } from '../../../../src/cli/cert/handshake.js';
-import { readPemFile } from '../../../../src/daemon/tls-files.js';
-import { DAY_MS, nowMs } from '../../../harness/fixtures/certificates.js';
-import { errorOf } from '../../rpc/fixture.js';
-import { skip } from '../../../harness/skip.js';
+import { systemRandom as random } from '../../../../src/base/random.ts';
+import { type KeyedCertificate, makeCa, makeLeaf } from '../../../../src/cli/cert/x509.ts';
+import { tryHandshake } from '../../../../src/cli/cert/handshake.ts';
+import { readPemFile } from '../../../../src/daemon/tls-files.ts';
+import { DAY_MS, nowMs } from '../../../harness/fixtures/certificates.ts';
+import { errorOf } from '../../rpc/fixture.ts';
+import { skip } from '../../../harness/skip.ts';
 
 const validity = { fromMs: nowMs - DAY_MS, toMs: nowMs + DAY_MS };
 

@@ -5,9 +5,9 @@ import { cp } from 'node:fs/promises';
 import { join } from 'node:path';
 import * as x509 from '@peculiar/x509';
 import { expect } from 'chai';
-import { daysOf } from '../../../../src/cli/cert/lifetime.js';
-import { runProgram } from '../../../../src/cli/program.js';
-import { makeScratch } from '../../../harness/scratch.js';
+import { daysOf } from '../../../../src/cli/cert/lifetime.ts';
+import { runProgram } from '../../../../src/cli/program.ts';
+import { makeScratch } from '../../../harness/scratch.ts';
 
 const STORE = 'nodes/tls/store-1/store-1';
 const PEER = 'nodes/tls/store-1/peers/store-1';

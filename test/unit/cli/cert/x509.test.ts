@@ -1,9 +1,9 @@
 import { createPublicKey, X509Certificate } from 'node:crypto';
 import { expect } from 'chai';
-import { systemRandom } from '../../../../src/base/random.js';
-import { makeCa, makeLeaf } from '../../../../src/cli/cert/x509.js';
-import { principalOfAltNames } from '../../../../src/rpc/auth/access.js';
-import { errorOf } from '../../rpc/fixture.js';
+import { systemRandom } from '../../../../src/base/random.ts';
+import { makeCa, makeLeaf } from '../../../../src/cli/cert/x509.ts';
+import { principalOfAltNames } from '../../../../src/rpc/auth/access.ts';
+import { errorOf } from '../../rpc/fixture.ts';
 
 const random = systemRandom;
 const validity = { fromMs: Date.UTC(2026, 0, 31, 12), toMs: Date.UTC(2051, 1, 1) };

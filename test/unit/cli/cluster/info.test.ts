@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { infoOf, infoText } from '../../../../src/cli/cluster/command.js';
-import { DEFAULT_GEOMETRY } from '../../../../src/model/geometry.js';
-import { toEpoch } from '../../../../src/model/ids.js';
-import type { NodeAnswer } from '../../../../src/admin/cluster-health.js';
+import { infoOf, infoText } from '../../../../src/cli/cluster/command.ts';
+import { DEFAULT_GEOMETRY } from '../../../../src/model/geometry.ts';
+import { toEpoch } from '../../../../src/model/ids.ts';
+import type { NodeAnswer } from '../../../../src/admin/cluster-health.ts';
 
 const TABLE = {
   version: { generation: 7, value: 3 },

@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import { DEFAULT_GEOMETRY } from '../../../../src/model/geometry.js';
-import { parseAllocId, toEpoch } from '../../../../src/model/ids.js';
-import type { RoutingTable } from '../../../../src/model/routing.js';
-import type { AllocMember, StoreMember, StoreStatus } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
-import { type ClusterReport, misplacedNodesOf, viewOf, type NodeAnswer } from '../../../../src/admin/cluster-health.js';
+import { DEFAULT_GEOMETRY } from '../../../../src/model/geometry.ts';
+import { parseAllocId, toEpoch } from '../../../../src/model/ids.ts';
+import type { RoutingTable } from '../../../../src/model/routing.ts';
+import type { AllocMember, StoreMember, StoreStatus } from '../../../../src/rpc/gen/seqsvr/v1/admin.ts';
+import { type ClusterReport, misplacedNodesOf, viewOf, type NodeAnswer } from '../../../../src/admin/cluster-health.ts';
 
 const STORES = [1, 2, 3].map((id) => ({ id, name: `store-${id}`, address: `s:${id}` }));
 const ALLOCS = [1, 2].map((id) => ({ id: parseAllocId(`alloc-${id}`), address: `a:${id}`, zone: '' }));

@@ -3,10 +3,10 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { locate, NOUNS } from '../../../../src/cli/command-tree.js';
-import { completionScript, completionsFor, type CompletionSources } from '../../../../src/cli/completion/command.js';
-import type { ConnectionFlags } from '../../../../src/cli/connect/connection.js';
-import { need } from '../../../harness/processes/tools.js';
+import { locate, NOUNS } from '../../../../src/cli/command-tree.ts';
+import { completionScript, completionsFor, type CompletionSources } from '../../../../src/cli/completion/command.ts';
+import type { ConnectionFlags } from '../../../../src/cli/connect/connection.ts';
+import { need } from '../../../harness/processes/tools.ts';
 
 const asked: string[] = [];
 const SOURCES: CompletionSources = {

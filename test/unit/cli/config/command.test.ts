@@ -2,10 +2,10 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { configCheck, configSchema, configShow } from '../../../../src/cli/config/command.js';
-import { examineConfig } from '../../../../src/config/config.js';
-import { configJsonSchema, REDACTED, settingsOf } from '../../../../src/config/reference.js';
-import { CONFIG_SCHEMAS } from '../../../../src/config/schema.js';
+import { configCheck, configSchema, configShow } from '../../../../src/cli/config/command.ts';
+import { examineConfig } from '../../../../src/config/config.ts';
+import { configJsonSchema, REDACTED, settingsOf } from '../../../../src/config/reference.ts';
+import { CONFIG_SCHEMAS } from '../../../../src/config/schema.ts';
 
 const ALLOC =
   'role: alloc\nname: b\nlisten: 127.0.0.1:3\n' +

@@ -3,12 +3,12 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { parse } from 'yaml';
-import { messageOf } from '../../../../src/base/errors.js';
-import { parseLayout } from '../../../../src/cli/init/command.js';
-import { configJoin, joinOrWarn } from '../../../../src/cli/config/join.js';
-import { initFiles } from '../../../../src/cli/init/configs.js';
-import { loadConfig, parseConfig } from '../../../../src/config/config.js';
-import { expectMode, symlinkOrSkip } from '../../../harness/platform.js';
+import { messageOf } from '../../../../src/base/errors.ts';
+import { parseLayout } from '../../../../src/cli/init/command.ts';
+import { configJoin, joinOrWarn } from '../../../../src/cli/config/join.ts';
+import { initFiles } from '../../../../src/cli/init/configs.ts';
+import { loadConfig, parseConfig } from '../../../../src/config/config.ts';
+import { expectMode, symlinkOrSkip } from '../../../harness/platform.ts';
 
 const OPTIONS = { ...parseLayout({ hosts: '::1' }), clusterId: '01'.repeat(16), dataRoot: '/data', insecure: false };
 const [STORE = '', ALLOC = ''] = initFiles(OPTIONS).map(({ text }) => text);

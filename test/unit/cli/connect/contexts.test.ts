@@ -3,10 +3,10 @@ import { chmodSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync 
 import { homedir, tmpdir } from 'node:os';
 import { join, relative } from 'node:path';
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import { createCa, createLeaf } from '../../../../src/cli/cert/command.js';
-import { deleteContext, setContext } from '../../../../src/cli/config/command.js';
-import { parseConnection } from '../../../../src/cli/connect/connection.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { createCa, createLeaf } from '../../../../src/cli/cert/command.ts';
+import { deleteContext, setContext } from '../../../../src/cli/config/command.ts';
+import { parseConnection } from '../../../../src/cli/connect/connection.ts';
 import {
   type Context,
   contextFile,
@@ -14,9 +14,9 @@ import {
   readContexts,
   Settings,
   writeContexts,
-} from '../../../../src/cli/connect/contexts.js';
-import { expectMode } from '../../../harness/platform.js';
-import { skip } from '../../../harness/skip.js';
+} from '../../../../src/cli/connect/contexts.ts';
+import { expectMode } from '../../../harness/platform.ts';
+import { skip } from '../../../harness/skip.ts';
 
 describe('contexts', () => {
   let home: string;

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { type LiveNode, parseIgnoredNodes, requireStopped } from '../../../../src/cli/connect/live-nodes.js';
-import { RefusedError } from '../../../../src/daemon/exit.js';
+import { type LiveNode, parseIgnoredNodes, requireStopped } from '../../../../src/cli/connect/live-nodes.ts';
+import { RefusedError } from '../../../../src/daemon/exit.ts';
 
 const STORE: LiveNode = { name: 'store-1', address: 'a.example:7071', isCertain: false };
 const ALLOC: LiveNode = { name: 'alloc-1', address: 'a.example:7091', isCertain: false };

@@ -1,12 +1,12 @@
 import { expect } from 'chai';
-import { systemClock as clock } from '../../../../src/base/clock.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import { withLocalStore } from '../../../../src/cli/connect/local-store.js';
-import type { Channel } from '../../../../src/rpc/client/channel.js';
-import { ChannelPool, type Dialer } from '../../../../src/rpc/client/channel-pool.js';
-import { AdminServiceService as Admin } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
-import { LocalServiceService as Local } from '../../../../src/rpc/gen/seqsvr/v1/local.js';
-import { discoverStatus } from '../../../../src/admin/discovery.js';
+import { systemClock as clock } from '../../../../src/base/clock.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { withLocalStore } from '../../../../src/cli/connect/local-store.ts';
+import type { Channel } from '../../../../src/rpc/client/channel.ts';
+import { ChannelPool, type Dialer } from '../../../../src/rpc/client/channel-pool.ts';
+import { AdminServiceService as Admin } from '../../../../src/rpc/gen/seqsvr/v1/admin.ts';
+import { LocalServiceService as Local } from '../../../../src/rpc/gen/seqsvr/v1/local.ts';
+import { discoverStatus } from '../../../../src/admin/discovery.ts';
 
 describe('withLocalStore', () => {
   const routing = { clusterId: 'own', stores: [], allocs: [] };

@@ -1,10 +1,10 @@
 import { type AddressInfo, createServer, type Server } from 'node:net';
 import { expect } from 'chai';
-import { systemClock } from '../../../../src/base/clock.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import { probe, REFUSED_LIMIT_MS } from '../../../../src/cli/connect/probe.js';
-import { freePort } from '../../../harness/ports.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { systemClock } from '../../../../src/base/clock.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { probe, REFUSED_LIMIT_MS } from '../../../../src/cli/connect/probe.ts';
+import { freePort } from '../../../harness/ports.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 describe('probe', () => {
   let server: Server | undefined;

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import type { Format } from '../../../../src/cli/print/output.js';
-import { watch } from '../../../../src/cli/connect/watch.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import type { Format } from '../../../../src/cli/print/output.ts';
+import { watch } from '../../../../src/cli/connect/watch.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 /** What a look does: prints this with exit code 0, or fails. */
 type Poll = string | SeqError;

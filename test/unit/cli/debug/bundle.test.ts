@@ -7,12 +7,12 @@ import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { expect } from 'chai';
 import { unpackTar } from 'modern-tar';
-import { systemClock } from '../../../../src/base/clock.js';
-import { debugBundle, redactedConfig, tarOf } from '../../../../src/cli/debug/bundle.js';
-import type { Probes } from '../../../../src/cli/doctor/probes.js';
-import { ca, leaf } from '../../../harness/fixtures/certificates.js';
-import { expectMode } from '../../../harness/platform.js';
-import { need } from '../../../harness/processes/tools.js';
+import { systemClock } from '../../../../src/base/clock.ts';
+import { debugBundle, redactedConfig, tarOf } from '../../../../src/cli/debug/bundle.ts';
+import type { Probes } from '../../../../src/cli/doctor/probes.ts';
+import { ca, leaf } from '../../../harness/fixtures/certificates.ts';
+import { expectMode } from '../../../harness/platform.ts';
+import { need } from '../../../harness/processes/tools.ts';
 
 const PROBES: Probes = {
   clock: systemClock,

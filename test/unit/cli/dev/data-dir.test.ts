@@ -4,10 +4,10 @@ import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import { checkDataDir, makeFolder, withPathErrors } from '../../../../src/cli/dev/data-dir.js';
-import { IS_WINDOWS, symlinkOrSkip } from '../../../harness/platform.js';
-import { skip } from '../../../harness/skip.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { checkDataDir, makeFolder, withPathErrors } from '../../../../src/cli/dev/data-dir.ts';
+import { IS_WINDOWS, symlinkOrSkip } from '../../../harness/platform.ts';
+import { skip } from '../../../harness/skip.ts';
 
 describe('data directory of seqsvr dev', () => {
   let root = '';
@@ -109,7 +109,7 @@ describe('data directory of seqsvr dev', () => {
   async function refusedStart(...args: string[]): Promise<string> {
     let talk = '';
     // Imported as the program imports its commands, so that both have the same SeqError, whatever loads the tests.
-    const { runProgram } = await import('../../../../src/cli/program.js');
+    const { runProgram } = await import('../../../../src/cli/program.ts');
     const output = { out: () => undefined, talk: (line: string) => void (talk += `${line}\n`) };
     expect(await runProgram(['dev', ...args], { name: 'seqsvr', output }), talk).to.equal(2);
     return talk;

@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import { whyNotServing } from '../../../../src/cli/dev/dev.js';
-import { DEFAULT_GEOMETRY } from '../../../../src/model/geometry.js';
-import { parseAllocId, toEpoch } from '../../../../src/model/ids.js';
-import type { RoutingTable, SectionRange } from '../../../../src/model/routing.js';
-import type { NodeAnswer } from '../../../../src/admin/cluster-health.js';
+import { whyNotServing } from '../../../../src/cli/dev/dev.ts';
+import { DEFAULT_GEOMETRY } from '../../../../src/model/geometry.ts';
+import { parseAllocId, toEpoch } from '../../../../src/model/ids.ts';
+import type { RoutingTable, SectionRange } from '../../../../src/model/routing.ts';
+import type { NodeAnswer } from '../../../../src/admin/cluster-health.ts';
 
 const TOLD = [
   { name: 'alloc-1', address: 'a:1' },

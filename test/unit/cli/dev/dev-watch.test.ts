@@ -2,10 +2,10 @@ import { closeSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync,
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { CHECK_EVERY_MS, watchDataDir } from '../../../../src/cli/dev/data-dir.js';
-import { PidFile } from '../../../../src/cli/dev/pid-file.js';
-import { rotateLog, LOG_BYTES_MAX, openLog } from '../../../../src/daemon/supervisor.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { CHECK_EVERY_MS, watchDataDir } from '../../../../src/cli/dev/data-dir.ts';
+import { PidFile } from '../../../../src/cli/dev/pid-file.ts';
+import { rotateLog, LOG_BYTES_MAX, openLog } from '../../../../src/daemon/supervisor.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 describe('the data folder of a running dev cluster', () => {
   let folder: string;

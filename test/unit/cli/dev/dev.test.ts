@@ -4,11 +4,11 @@ import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { expect } from 'chai';
-import { isAlive, identityOf, type ProcessIdentity } from '../../../../src/cli/dev/pid-file.js';
-import { type DevCluster, startDevCluster } from '../../../harness/cluster/dev-cluster.js';
-import { freeDevPort } from '../../../harness/ports.js';
-import { untilTrue } from '../../../harness/until.js';
-import { skip } from '../../../harness/skip.js';
+import { isAlive, identityOf, type ProcessIdentity } from '../../../../src/cli/dev/pid-file.ts';
+import { type DevCluster, startDevCluster } from '../../../harness/cluster/dev-cluster.ts';
+import { freeDevPort } from '../../../harness/ports.ts';
+import { untilTrue } from '../../../harness/until.ts';
+import { skip } from '../../../harness/skip.ts';
 
 /** The compiled program: what users run, and what the supervisor gives to its children. */
 const MAIN = resolve('dist/src/cli/main.js');

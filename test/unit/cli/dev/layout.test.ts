@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
+import { SeqError } from '../../../../src/base/errors.ts';
 import {
   checkPort,
   checkStores,
@@ -8,8 +8,8 @@ import {
   newRecord,
   parseRecord,
   portCandidatesOf,
-} from '../../../../src/cli/dev/layout.js';
-import { type AllocConfig, parseConfig, type StoreConfig } from '../../../../src/config/config.js';
+} from '../../../../src/cli/dev/layout.ts';
+import { type AllocConfig, parseConfig, type StoreConfig } from '../../../../src/config/config.ts';
 
 const CLUSTER_ID = 'f'.repeat(32);
 const RECORD = newRecord({ clusterId: CLUSTER_ID, stores: 3 });

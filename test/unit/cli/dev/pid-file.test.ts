@@ -4,9 +4,9 @@ import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSy
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import { isAlive, identityOf, PidFile } from '../../../../src/cli/dev/pid-file.js';
-import { skip } from '../../../harness/skip.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { isAlive, identityOf, PidFile } from '../../../../src/cli/dev/pid-file.ts';
+import { skip } from '../../../harness/skip.ts';
 
 describe('pid file', () => {
   let folder = '';

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import { CheckedLoad } from '../../../../src/cli/dev/playground.js';
-import { expectIdle } from '../../../harness/idle.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { CheckedLoad } from '../../../../src/cli/dev/playground.ts';
+import { expectIdle } from '../../../harness/idle.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 describe('CheckedLoad', () => {
   /** The nth call returns 10 n, unless `replies` has another value for it. A round is 8 calls and 25 ms. */

@@ -1,9 +1,9 @@
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
 import { expect } from 'chai';
-import { systemClock } from '../../../../src/base/clock.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import { anyFreePort, TcpProxy, isPortFree } from '../../../../src/cli/dev/proxy.js';
+import { systemClock } from '../../../../src/base/clock.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { anyFreePort, TcpProxy, isPortFree } from '../../../../src/cli/dev/proxy.ts';
 
 describe('TcpProxy', () => {
   const closers: (() => unknown)[] = [];

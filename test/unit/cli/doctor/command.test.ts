@@ -2,16 +2,16 @@ import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { systemClock } from '../../../../src/base/clock.js';
-import { systemRandom } from '../../../../src/base/random.js';
-import { doctor, examine } from '../../../../src/cli/doctor/command.js';
-import * as diagnose from '../../../../src/cli/doctor/findings.js';
-import { type Finding, checkDiskSpace, type DoctorResult } from '../../../../src/daemon/alarms.js';
-import { existingFolder, type Probes, realProbes } from '../../../../src/cli/doctor/probes.js';
-import { softLimitIn } from '../../../../src/rpc/server/file-limit.js';
-import { CHRONY_SLEW_PPM, type TimeDaemon } from '../../../../src/cli/doctor/time-daemon.js';
-import { parseConfig } from '../../../../src/config/config.js';
-import { DEFAULT_LEASE_TERMS, type LeaseTerms } from '../../../../src/model/lease.js';
+import { systemClock } from '../../../../src/base/clock.ts';
+import { systemRandom } from '../../../../src/base/random.ts';
+import { doctor, examine } from '../../../../src/cli/doctor/command.ts';
+import * as diagnose from '../../../../src/cli/doctor/findings.ts';
+import { type Finding, checkDiskSpace, type DoctorResult } from '../../../../src/daemon/alarms.ts';
+import { existingFolder, type Probes, realProbes } from '../../../../src/cli/doctor/probes.ts';
+import { softLimitIn } from '../../../../src/rpc/server/file-limit.ts';
+import { CHRONY_SLEW_PPM, type TimeDaemon } from '../../../../src/cli/doctor/time-daemon.ts';
+import { parseConfig } from '../../../../src/config/config.ts';
+import { DEFAULT_LEASE_TERMS, type LeaseTerms } from '../../../../src/model/lease.ts';
 
 const ROOM = { freeBytes: 2 ** 40, sizeBytes: 2 ** 41, isMemory: false };
 const PROBES: Probes = {

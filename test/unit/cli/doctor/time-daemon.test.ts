@@ -2,7 +2,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { expect } from 'chai';
-import { CHRONY_SLEW_PPM, findTimeDaemon } from '../../../../src/cli/doctor/time-daemon.js';
+import { CHRONY_SLEW_PPM, findTimeDaemon } from '../../../../src/cli/doctor/time-daemon.ts';
 
 describe('findTimeDaemon', () => {
   let root: string;

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { HashComparison } from '../../../../src/cli/endpoint/command.js';
-import type { SeenStore } from '../../../../src/admin/store-finder.js';
-import type { StoreStatus } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
+import { HashComparison } from '../../../../src/cli/endpoint/command.ts';
+import type { SeenStore } from '../../../../src/admin/store-finder.ts';
+import type { StoreStatus } from '../../../../src/rpc/gen/seqsvr/v1/admin.ts';
 
 function seen(name: string, appliedIndex: bigint, stateHash: string, change: Partial<StoreStatus> = {}): SeenStore {
   const store = { appliedIndex, stateHash, ...change } as StoreStatus;

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { exitOfHealth, combinedHealth } from '../../../../src/cli/print/health.js';
-import type { Health } from '../../../../src/admin/cluster-health.js';
+import { exitOfHealth, combinedHealth } from '../../../../src/cli/print/health.ts';
+import type { Health } from '../../../../src/admin/cluster-health.ts';
 
 describe('combinedHealth', () => {
   const rows: readonly [readonly Health[], Health, number][] = [

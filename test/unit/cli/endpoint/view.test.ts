@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { endpointRow } from '../../../../src/cli/endpoint/command.js';
-import type { StoreStatus } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
-import type { NodeAnswer } from '../../../../src/admin/cluster-health.js';
+import { endpointRow } from '../../../../src/cli/endpoint/command.ts';
+import type { StoreStatus } from '../../../../src/rpc/gen/seqsvr/v1/admin.ts';
+import type { NodeAnswer } from '../../../../src/admin/cluster-health.ts';
 
 const STORE: StoreStatus = {
   nodeId: 1,

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { bundleTokenWarnings } from '../../../../src/cli/host/tokens.js';
-import { parseTokens, summarizeTokens } from '../../../../src/daemon/token-file.js';
+import { bundleTokenWarnings } from '../../../../src/cli/host/tokens.ts';
+import { parseTokens, summarizeTokens } from '../../../../src/daemon/token-file.ts';
 
 const ORDERS = `${'a'.repeat(64)} client orders\n`;
 const BILLING = `${'b'.repeat(64)} client billing\n`;

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { read } from './fixture.js';
+import { read } from './fixture.ts';
 
 // The two clients pad the same characters differently.
 const PSQL = `

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { SourceCounters } from '../../../../src/cli/import/counters.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
+import { SourceCounters } from '../../../../src/cli/import/counters.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
 
 const ADDED = 20_000;
 

@@ -1,6 +1,6 @@
 import { Readable } from 'node:stream';
-import { SeqError } from '../../../../src/base/errors.js';
-import { pairsOf, type TableInput } from '../../../../src/cli/import/tables.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { pairsOf, type TableInput } from '../../../../src/cli/import/tables.ts';
 
 /** Reads a table of keys, up to its first error. */
 export async function read(text: string, options: Partial<TableInput> = {}) {

@@ -2,9 +2,9 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { runProgram } from '../../../../src/cli/program.js';
-import { SeqClient } from '../../../../src/client/client.js';
-import { MemorySeqServer } from '../../../../src/client/testing.js';
+import { runProgram } from '../../../../src/cli/program.ts';
+import { SeqClient } from '../../../../src/client/client.ts';
+import { MemorySeqServer } from '../../../../src/client/testing.ts';
 
 const LAST_UID = 4_294_999_999n;
 const TWO_COUNTERS = { 17: 310n, 29: 8_642n };

@@ -1,9 +1,9 @@
 import { Readable } from 'node:stream';
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import { SourceCounters } from '../../../../src/cli/import/counters.js';
-import { type KeyOrigin, pairsOf } from '../../../../src/cli/import/tables.js';
-import { read } from './fixture.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { SourceCounters } from '../../../../src/cli/import/counters.ts';
+import { type KeyOrigin, pairsOf } from '../../../../src/cli/import/tables.ts';
+import { read } from './fixture.ts';
 
 /** A table, and its keys or a part of the error. */
 const TABLES: readonly (readonly [text: string | Buffer, expected: readonly string[] | string, origin?: KeyOrigin])[] =

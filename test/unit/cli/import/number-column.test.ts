@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { read } from './fixture.js';
+import { read } from './fixture.ts';
 
 /** In every table, the counter's value is 2050. */
 const ACCEPTED = [

@@ -2,13 +2,13 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
+import { SeqError } from '../../../../src/base/errors.ts';
 import {
   parseRedis,
   REDIS_PASSWORD_VARIABLE,
   type RedisFlags,
   redisName,
-} from '../../../../src/cli/import/redis-options.js';
+} from '../../../../src/cli/import/redis-options.ts';
 
 describe('parseRedis', () => {
   const password = process.env[REDIS_PASSWORD_VARIABLE];

@@ -1,8 +1,8 @@
 import { type AddressInfo, createServer, type Server, type Socket } from 'node:net';
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import { redisPairs } from '../../../../src/cli/import/redis.js';
-import { freePort } from '../../../harness/ports.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { redisPairs } from '../../../../src/cli/import/redis.ts';
+import { freePort } from '../../../harness/ports.ts';
 
 type Reply = string | null | Error | readonly Reply[];
 /** What a server answers, by command. */

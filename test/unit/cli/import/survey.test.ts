@@ -1,10 +1,10 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import { forecastOf, type ImportJob, sharedLiftsOf, topsOf } from '../../../../src/cli/import/survey.js';
-import { toUid } from '../../../../src/model/ids.js';
-import { makeKeySlots } from '../../../../src/model/keys.js';
-import { ListSectionsResponse } from '../../../../src/rpc/gen/seqsvr/v1/placement.js';
-import { INIT, TestReplica } from '../../../harness/fixtures/store.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { forecastOf, type ImportJob, sharedLiftsOf, topsOf } from '../../../../src/cli/import/survey.ts';
+import { toUid } from '../../../../src/model/ids.ts';
+import { makeKeySlots } from '../../../../src/model/keys.ts';
+import { ListSectionsResponse } from '../../../../src/rpc/gen/seqsvr/v1/placement.ts';
+import { INIT, TestReplica } from '../../../harness/fixtures/store.ts';
 
 /** One key section with room for two own ceilings. The keys of these tests have different slots. */
 const store = new TestReplica();

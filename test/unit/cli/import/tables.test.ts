@@ -1,12 +1,12 @@
 import { execSync } from 'node:child_process';
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import type { Pair } from '../../../../src/cli/import/counters.js';
-import { readCommandOutput } from '../../../../src/cli/import/input.js';
-import { pairsOf } from '../../../../src/cli/import/tables.js';
-import { IS_WINDOWS } from '../../../harness/platform.js';
-import { need } from '../../../harness/processes/tools.js';
-import { skip } from '../../../harness/skip.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import type { Pair } from '../../../../src/cli/import/counters.ts';
+import { readCommandOutput } from '../../../../src/cli/import/input.ts';
+import { pairsOf } from '../../../../src/cli/import/tables.ts';
+import { IS_WINDOWS } from '../../../harness/platform.ts';
+import { need } from '../../../harness/processes/tools.ts';
+import { skip } from '../../../harness/skip.ts';
 
 /** What a table holds: `uid:number`, one after the other. */
 type Read = string;

@@ -3,18 +3,18 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'n
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { systemClock } from '../../../../src/base/clock.js';
-import { systemRandom } from '../../../../src/base/random.js';
-import { defaultDays } from '../../../../src/cli/cert/command.js';
-import { init, parseNamed } from '../../../../src/cli/init/command.js';
-import { initFiles, type InitOptions } from '../../../../src/cli/init/configs.js';
-import { loadConfig, parseConfig } from '../../../../src/config/config.js';
-import { CONFIG_SCHEMAS } from '../../../../src/config/schema.js';
-import { RefusedError } from '../../../../src/daemon/exit.js';
-import { readTls } from '../../../../src/daemon/tls-files.js';
-import { principalOfAltNames } from '../../../../src/rpc/auth/access.js';
-import { TlsIdentity } from '../../../../src/rpc/auth/tls.js';
-import { expectMode } from '../../../harness/platform.js';
+import { systemClock } from '../../../../src/base/clock.ts';
+import { systemRandom } from '../../../../src/base/random.ts';
+import { defaultDays } from '../../../../src/cli/cert/command.ts';
+import { init, parseNamed } from '../../../../src/cli/init/command.ts';
+import { initFiles, type InitOptions } from '../../../../src/cli/init/configs.ts';
+import { loadConfig, parseConfig } from '../../../../src/config/config.ts';
+import { CONFIG_SCHEMAS } from '../../../../src/config/schema.ts';
+import { RefusedError } from '../../../../src/daemon/exit.ts';
+import { readTls } from '../../../../src/daemon/tls-files.ts';
+import { principalOfAltNames } from '../../../../src/rpc/auth/access.ts';
+import { TlsIdentity } from '../../../../src/rpc/auth/tls.ts';
+import { expectMode } from '../../../harness/platform.ts';
 
 const OPTIONS: InitOptions = {
   stores: parseNamed('--peers', 'a=10.0.0.1:7071,b=10.0.0.2:7071, c=10.0.0.3:7071'),

@@ -4,13 +4,13 @@ import { join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import { expect } from 'chai';
 import { packTar } from 'modern-tar';
-import { systemClock } from '../../../../src/base/clock.js';
-import { messageOf } from '../../../../src/base/errors.js';
-import { systemRandom } from '../../../../src/base/random.js';
-import { init, parseLayout, parseNamed } from '../../../../src/cli/init/command.js';
-import { contextFile, readContexts } from '../../../../src/cli/connect/contexts.js';
-import { loadConfig } from '../../../../src/config/config.js';
-import { expectMode, pathsBelow } from '../../../harness/platform.js';
+import { systemClock } from '../../../../src/base/clock.ts';
+import { messageOf } from '../../../../src/base/errors.ts';
+import { systemRandom } from '../../../../src/base/random.ts';
+import { init, parseLayout, parseNamed } from '../../../../src/cli/init/command.ts';
+import { contextFile, readContexts } from '../../../../src/cli/connect/contexts.ts';
+import { loadConfig } from '../../../../src/config/config.ts';
+import { expectMode, pathsBelow } from '../../../harness/platform.ts';
 
 type InitArgs = Parameters<typeof init>[0];
 

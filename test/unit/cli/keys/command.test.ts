@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { parseEnableFlags, reportOf, reportText } from '../../../../src/cli/keys/command.js';
+import { parseEnableFlags, reportOf, reportText } from '../../../../src/cli/keys/command.ts';
 
 describe('seqctl keys', () => {
   it('accepts --slots and --bump within their ranges, and rejects other values', () => {

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import { planTransfer } from '../../../../src/cli/leader/command.js';
-import type { CheckedGroup } from '../../../../src/cli/member/checks.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { planTransfer } from '../../../../src/cli/leader/command.ts';
+import type { CheckedGroup } from '../../../../src/cli/member/checks.ts';
 
 type Member = CheckedGroup['members'][number];
 

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { changedLease, type LeaseFlags, plainTrafficOf, plannedTiming } from '../../../../src/cli/lease/command.js';
-import { leaseText } from '../../../../src/cli/print/placement-rows.js';
-import { DEFAULT_LEASE_TERMS } from '../../../../src/model/lease.js';
-import type { Inspection } from '../../../../src/admin/cluster-health.js';
+import { changedLease, type LeaseFlags, plainTrafficOf, plannedTiming } from '../../../../src/cli/lease/command.ts';
+import { leaseText } from '../../../../src/cli/print/placement-rows.ts';
+import { DEFAULT_LEASE_TERMS } from '../../../../src/model/lease.ts';
+import type { Inspection } from '../../../../src/admin/cluster-health.ts';
 
 const NO_CHANGE: LeaseFlags = { lease: undefined, drift: undefined, margin: undefined };
 

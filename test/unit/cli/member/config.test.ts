@@ -1,13 +1,13 @@
 import { expect } from 'chai';
-import { adminAddressOf } from '../../../../src/cli/connect/admin-client.js';
-import { parseNamed } from '../../../../src/cli/init/command.js';
-import { initFiles } from '../../../../src/cli/init/configs.js';
+import { adminAddressOf } from '../../../../src/cli/connect/admin-client.ts';
+import { parseNamed } from '../../../../src/cli/init/command.ts';
+import { initFiles } from '../../../../src/cli/init/configs.ts';
 import {
   type JoinedCluster,
   joiningConfig,
   type JoiningStore,
   storeConfigOf,
-} from '../../../../src/cli/init/joining-config.js';
+} from '../../../../src/cli/init/joining-config.ts';
 
 const clusterId = '0123456789abcdef0123456789abcdef';
 const stores = parseNamed('--peers', 'a=10.0.0.1:7071,b=10.0.0.2:7071,c=10.0.0.3:7071');

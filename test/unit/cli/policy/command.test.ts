@@ -1,9 +1,9 @@
 import { inspect } from 'node:util';
 import { expect } from 'chai';
-import { changedPolicy, type PolicyFlags } from '../../../../src/cli/policy/command.js';
-import { policyText } from '../../../../src/cli/print/placement-rows.js';
-import { parseAllocId } from '../../../../src/model/ids.js';
-import { DEFAULT_POLICY, type Policy } from '../../../../src/model/policy.js';
+import { changedPolicy, type PolicyFlags } from '../../../../src/cli/policy/command.ts';
+import { policyText } from '../../../../src/cli/print/placement-rows.ts';
+import { parseAllocId } from '../../../../src/model/ids.ts';
+import { DEFAULT_POLICY, type Policy } from '../../../../src/model/policy.ts';
 
 const NO_FLAGS: PolicyFlags = { placement: undefined, standby: undefined, moves: undefined, silentShare: undefined };
 const STANDBY: Policy = { ...DEFAULT_POLICY, placement: 'primary-standby', standbys: [parseAllocId('c3')] };

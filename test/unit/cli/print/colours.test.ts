@@ -2,8 +2,8 @@ import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { expect } from 'chai';
-import { errorInColour, inColour } from '../../../../src/cli/print/output.js';
-import { projectRoot } from '../../../harness/project-root.js';
+import { errorInColour, inColour } from '../../../../src/cli/print/output.ts';
+import { projectRoot } from '../../../harness/project-root.ts';
 
 const paint = (colour: string, word: string): string => `<${colour} ${word}>`;
 

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { parse } from 'yaml';
-import { escapeControls, FORMATS, print, toJson, toYaml } from '../../../../src/cli/print/output.js';
+import { escapeControls, FORMATS, print, toJson, toYaml } from '../../../../src/cli/print/output.ts';
 
 describe('output', () => {
   it('writes JSON with apiVersion, kind and 64-bit values as strings', () => {

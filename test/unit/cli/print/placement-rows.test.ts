@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { moveRow, parseSectionRange, progressOf, sectionRow } from '../../../../src/cli/print/placement-rows.js';
-import { SEQ_MAX } from '../../../../src/model/ids.js';
+import { moveRow, parseSectionRange, progressOf, sectionRow } from '../../../../src/cli/print/placement-rows.ts';
+import { SEQ_MAX } from '../../../../src/model/ids.ts';
 
 const GEOMETRY = { firstUid: 1000n, lastUid: 1024n, uidsPerSection: 10 };
 const SECTION = {

@@ -1,9 +1,9 @@
 import { execFileSync } from 'node:child_process';
 import { expect } from 'chai';
-import { escapeControls } from '../../../../src/cli/print/output.js';
-import { localShell, POWERSHELL } from '../../../../src/cli/print/shell.js';
-import { IS_WINDOWS } from '../../../harness/platform.js';
-import { need } from '../../../harness/processes/tools.js';
+import { escapeControls } from '../../../../src/cli/print/output.ts';
+import { localShell, POWERSHELL } from '../../../../src/cli/print/shell.ts';
+import { IS_WINDOWS } from '../../../harness/platform.ts';
+import { need } from '../../../harness/processes/tools.ts';
 
 describe('printed commands', () => {
   it("pass words and variables unchanged through this platform's shell", function () {

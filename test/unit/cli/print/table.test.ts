@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { renderTable } from '../../../../src/cli/print/table.js';
+import { renderTable } from '../../../../src/cli/print/table.ts';
 
 const COLUMNS = [
   { title: 'NAME', cell: (row: readonly string[]) => row[0] ?? '' },

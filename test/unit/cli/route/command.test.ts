@@ -5,10 +5,10 @@ import {
   type RouteDetails,
   type LeaderDetails,
   leaderDetails,
-} from '../../../../src/cli/route/command.js';
-import { parseAllocId, parseUid, toEpoch } from '../../../../src/model/ids.js';
-import type { RoutingTable } from '../../../../src/model/routing.js';
-import { GetArbiterResponse, ListSectionsResponse } from '../../../../src/rpc/gen/seqsvr/v1/placement.js';
+} from '../../../../src/cli/route/command.ts';
+import { parseAllocId, parseUid, toEpoch } from '../../../../src/model/ids.ts';
+import type { RoutingTable } from '../../../../src/model/routing.ts';
+import { GetArbiterResponse, ListSectionsResponse } from '../../../../src/rpc/gen/seqsvr/v1/placement.ts';
 
 const TABLE: RoutingTable = {
   version: { generation: 7, value: 3 },

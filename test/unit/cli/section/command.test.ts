@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { messageOf } from '../../../../src/base/errors.js';
-import { untilMoved } from '../../../../src/cli/section/command.js';
-import { ClusterSession } from '../../../../src/cli/connect/session.js';
+import { messageOf } from '../../../../src/base/errors.ts';
+import { untilMoved } from '../../../../src/cli/section/command.ts';
+import { ClusterSession } from '../../../../src/cli/connect/session.ts';
 
 /**
  * Waits for a uid section and a key section to reach b. One state, such as `a>b a`, holds for a second; the last stays.

@@ -1,13 +1,13 @@
 import { inspect } from 'node:util';
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import { tail } from '../../../../src/cli/seq/command.js';
-import { untilKnown } from '../../../../src/cli/seq/stable.js';
-import { parseCounterArgs } from '../../../../src/cli/connect/connection.js';
-import type { Format } from '../../../../src/cli/print/output.js';
-import { runProgram } from '../../../../src/cli/program.js';
-import { MemorySeqServer } from '../../../../src/client/testing.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { tail } from '../../../../src/cli/seq/command.ts';
+import { untilKnown } from '../../../../src/cli/seq/stable.ts';
+import { parseCounterArgs } from '../../../../src/cli/connect/connection.ts';
+import type { Format } from '../../../../src/cli/print/output.ts';
+import { runProgram } from '../../../../src/cli/program.ts';
+import { MemorySeqServer } from '../../../../src/client/testing.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 /** What is seen at each look: a number, or why none. */
 type Poll = bigint | SeqError;

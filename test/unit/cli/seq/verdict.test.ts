@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { parseSentAtMs } from '../../../../src/cli/seq/stable.js';
-import { judge } from '../../../../src/cli/seq/verdict.js';
-import type { ExplainCounterResponse } from '../../../../src/rpc/gen/seqsvr/v1/inspect.js';
+import { parseSentAtMs } from '../../../../src/cli/seq/stable.ts';
+import { judge } from '../../../../src/cli/seq/verdict.ts';
+import type { ExplainCounterResponse } from '../../../../src/rpc/gen/seqsvr/v1/inspect.ts';
 
 type Facts = Partial<ExplainCounterResponse>;
 

@@ -2,10 +2,10 @@ import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { systemRandom } from '../../../../src/base/random.js';
-import { type ServeFlags, singleNodeConfig } from '../../../../src/cli/serve/config.js';
-import { RefusedError } from '../../../../src/daemon/exit.js';
-import { openDataDir } from '../../../../src/store/storage/data-dir.js';
+import { systemRandom } from '../../../../src/base/random.ts';
+import { type ServeFlags, singleNodeConfig } from '../../../../src/cli/serve/config.ts';
+import { RefusedError } from '../../../../src/daemon/exit.ts';
+import { openDataDir } from '../../../../src/store/storage/data-dir.ts';
 
 describe('singleNodeConfig with --require-data', () => {
   let root: string;

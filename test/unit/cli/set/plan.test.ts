@@ -5,8 +5,8 @@ import {
   type SetAddInput,
   type SetAnswer,
   type SetReport,
-} from '../../../../src/cli/set/plan.js';
-import { NO_FOUNDING_ID, NO_SETS, type SetEntry, type SetMap } from '../../../../src/model/sets.js';
+} from '../../../../src/cli/set/plan.ts';
+import { NO_FOUNDING_ID, NO_SETS, type SetEntry, type SetMap } from '../../../../src/model/sets.ts';
 
 const idOf = (digit: string): string => digit.repeat(32);
 const HOME: SetEntry = {

@@ -1,18 +1,18 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import { surveySets } from '../../../../src/cli/set/survey.js';
-import { StoreFinder } from '../../../../src/admin/store-finder.js';
-import type { SetEntry } from '../../../../src/model/sets.js';
-import { ChannelPool } from '../../../../src/rpc/client/channel-pool.js';
-import type { Channel } from '../../../../src/rpc/client/channel.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { surveySets } from '../../../../src/cli/set/survey.ts';
+import { StoreFinder } from '../../../../src/admin/store-finder.ts';
+import type { SetEntry } from '../../../../src/model/sets.ts';
+import { ChannelPool } from '../../../../src/rpc/client/channel-pool.ts';
+import type { Channel } from '../../../../src/rpc/client/channel.ts';
 import {
   AdminServiceService,
   GetStatusResponse,
   type StoreMember,
   StoreStatus,
-} from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
-import { systemRandom } from '../../../../src/base/random.js';
+} from '../../../../src/rpc/gen/seqsvr/v1/admin.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
+import { systemRandom } from '../../../../src/base/random.ts';
 
 const NOTHING = Buffer.alloc(0);
 const LEADER: GetStatusResponse = {

@@ -5,13 +5,13 @@ import { join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import { expect } from 'chai';
 import { packTar } from 'modern-tar';
-import { readCopy } from '../../../../src/cli/snapshot/replaced-data.js';
-import { loadConfig } from '../../../../src/config/config.js';
-import { DEFAULT_GEOMETRY } from '../../../../src/model/geometry.js';
-import { findIdentity } from '../../../../src/store/storage/data-dir.js';
-import { CLUSTER_ID, GEOMETRY, INIT, TestReplica } from '../../../harness/fixtures/store.js';
-import { leftUnsynced } from '../../../harness/sync-record.js';
-import { writeSnapshot } from '../../store/snapshot/fixture.js';
+import { readCopy } from '../../../../src/cli/snapshot/replaced-data.ts';
+import { loadConfig } from '../../../../src/config/config.ts';
+import { DEFAULT_GEOMETRY } from '../../../../src/model/geometry.ts';
+import { findIdentity } from '../../../../src/store/storage/data-dir.ts';
+import { CLUSTER_ID, GEOMETRY, INIT, TestReplica } from '../../../harness/fixtures/store.ts';
+import { leftUnsynced } from '../../../harness/sync-record.ts';
+import { writeSnapshot } from '../../store/snapshot/fixture.ts';
 
 const BUNDLES = '--out ./nodes --release ./release.tgz';
 const CONFIRMED = `--bump auto --confirm ${CLUSTER_ID}`;
@@ -33,7 +33,7 @@ describe('snapshot restore', function () {
   afterEach(() => rmSync(folder, { recursive: true }));
 
   async function run(line: string, expectedCode = 0): Promise<string> {
-    const { runProgram } = await import('../../../../src/cli/program.js');
+    const { runProgram } = await import('../../../../src/cli/program.ts');
     const lines: string[] = [];
     const output = { out: () => undefined, talk: (text: string) => void lines.push(text) };
     const args = line.split(' ').map((word) => word.replace('./', `${folder}/`));

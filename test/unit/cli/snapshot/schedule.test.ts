@@ -1,14 +1,14 @@
 import { expect } from 'chai';
-import { systemClock } from '../../../../src/base/clock.js';
-import { ageOf, nextDelayMs, snapshotList, snapshotSchedule } from '../../../../src/cli/snapshot/schedule.js';
-import { processTerminal } from '../../../../src/cli/print/terminal.js';
-import { backupName } from '../../../../src/store/snapshot/retention.js';
-import { usedCluster, writeSnapshot } from '../../store/snapshot/fixture.js';
-import { expectIdle } from '../../../harness/idle.js';
-import { TestFolder } from '../../store/storage/disk.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import { untilTrue } from '../../../harness/until.js';
+import { systemClock } from '../../../../src/base/clock.ts';
+import { ageOf, nextDelayMs, snapshotList, snapshotSchedule } from '../../../../src/cli/snapshot/schedule.ts';
+import { processTerminal } from '../../../../src/cli/print/terminal.ts';
+import { backupName } from '../../../../src/store/snapshot/retention.ts';
+import { usedCluster, writeSnapshot } from '../../store/snapshot/fixture.ts';
+import { expectIdle } from '../../../harness/idle.ts';
+import { TestFolder } from '../../store/storage/disk.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { untilTrue } from '../../../harness/until.ts';
 
 const DAY_MS = 86_400_000;
 

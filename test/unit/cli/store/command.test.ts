@@ -2,19 +2,19 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { systemClock } from '../../../../src/base/clock.js';
-import { storeRecover } from '../../../../src/cli/store/command.js';
-import type { Streams } from '../../../../src/cli/print/terminal.js';
-import { RefusedError } from '../../../../src/daemon/exit.js';
+import { systemClock } from '../../../../src/base/clock.ts';
+import { storeRecover } from '../../../../src/cli/store/command.ts';
+import type { Streams } from '../../../../src/cli/print/terminal.ts';
+import { RefusedError } from '../../../../src/daemon/exit.ts';
 import {
   AdminServiceService,
   type DisarmAlarmsRequest,
   DisarmAlarmsResponse,
   type GetStatusRequest,
   GetStatusResponse,
-} from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
-import { GrpcServer } from '../../../../src/rpc/server/server.js';
-import { Handlers } from '../../../../src/rpc/server/service.js';
+} from '../../../../src/rpc/gen/seqsvr/v1/admin.ts';
+import { GrpcServer } from '../../../../src/rpc/server/server.ts';
+import { Handlers } from '../../../../src/rpc/server/service.ts';
 
 const CLUSTER = 'c'.repeat(32);
 const NOTHING = Buffer.alloc(0);

@@ -3,8 +3,8 @@ import { rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { type RecordedOperation, operationToLine } from '../../../../src/verify/history.js';
-import { next, unknown } from '../../../harness/history/histories.js';
+import { type RecordedOperation, operationToLine } from '../../../../src/verify/history.ts';
+import { next, unknown } from '../../../harness/history/histories.ts';
 
 describe('seqctl verify', () => {
   let folder = '';
@@ -28,7 +28,7 @@ describe('seqctl verify', () => {
   ): Promise<{ readonly code: number; readonly out: string; readonly talk: string }> {
     let out = '';
     let talk = '';
-    const { runProgram } = await import('../../../../src/cli/program.js');
+    const { runProgram } = await import('../../../../src/cli/program.ts');
     const output = { out: (text: string) => void (out += text), talk: (line: string) => void (talk += `${line}\n`) };
     return { code: await runProgram(['verify', ...args], { name: 'seqctl', output }), out, talk };
   }

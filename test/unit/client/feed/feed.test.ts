@@ -1,11 +1,11 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import type { FeedId, FeedOptions } from '../../../../src/client/client.js';
-import { BATCH_EVERY_MS, BATCH_MAX } from '../../../../src/client/feed/callback-queue.js';
-import { PAUSE_MAX_MS, UNWANTED_MAX_MS, WAIT_MAX_MS } from '../../../../src/client/feed/marks.js';
-import { runRandomTraffic } from '../../../harness/feed/random-traffic.js';
-import { FEED_SCENARIOS } from '../../../harness/feed/scenarios.js';
+import type { FeedId, FeedOptions } from '../../../../src/client/client.ts';
+import { BATCH_EVERY_MS, BATCH_MAX } from '../../../../src/client/feed/callback-queue.ts';
+import { PAUSE_MAX_MS, UNWANTED_MAX_MS, WAIT_MAX_MS } from '../../../../src/client/feed/marks.ts';
+import { runRandomTraffic } from '../../../harness/feed/random-traffic.ts';
+import { FEED_SCENARIOS } from '../../../harness/feed/scenarios.ts';
 import {
   Copy,
   failDatabase,
@@ -15,10 +15,10 @@ import {
   QUIET_MS,
   type Scene,
   times,
-} from '../../../harness/feed/scene.js';
-import { run as runProgram } from '../../../harness/processes/run.js';
-import { projectRoot } from '../../../harness/project-root.js';
-import { VirtualOwner } from './virtual-owner.js';
+} from '../../../harness/feed/scene.ts';
+import { run as runProgram } from '../../../harness/processes/run.ts';
+import { projectRoot } from '../../../harness/project-root.ts';
+import { VirtualOwner } from './virtual-owner.ts';
 
 const SEED_COUNT = Number(process.env['SEQSVR_FEED_SEEDS'] ?? 64);
 /** The seeds take 18 s of CPU time, and share the processor with other jobs. */

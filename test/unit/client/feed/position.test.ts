@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { positionOf, SeqError } from '../../../../src/client/client.js';
+import { positionOf, SeqError } from '../../../../src/client/client.ts';
 
 describe('positionOf', () => {
   it('names the cursor as the wrong argument, as a feed does', () => {

@@ -1,20 +1,20 @@
 import { expect } from 'chai';
-import { systemClock } from '../../../../src/base/clock.js';
-import { SET_CALLS_IN_FLIGHT_MAX } from '../../../../src/client/options.js';
+import { systemClock } from '../../../../src/base/clock.ts';
+import { SET_CALLS_IN_FLIGHT_MAX } from '../../../../src/client/options.ts';
 import {
   QUESTIONS_PER_TURN,
   QUEUED_QUESTIONS_MAX,
   READERS_SHARE,
   ReaderShare,
   UNPACED_QUESTIONS_MAX,
-} from '../../../../src/client/reading/reader-share.js';
-import { sharedCore } from '../../../../src/gateway/backend.js';
-import { parseUid } from '../../../../src/model/ids.js';
-import { OP_KIND, RESULT_KIND } from '../../../../src/rpc/codec/exchange.js';
-import { expectIdle } from '../../../harness/idle.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
-import { ScriptedCluster } from '../scripted-cluster.js';
-import { tableOf } from '../tables.js';
+} from '../../../../src/client/reading/reader-share.ts';
+import { sharedCore } from '../../../../src/gateway/backend.ts';
+import { parseUid } from '../../../../src/model/ids.ts';
+import { OP_KIND, RESULT_KIND } from '../../../../src/rpc/codec/exchange.ts';
+import { expectIdle } from '../../../harness/idle.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
+import { ScriptedCluster } from '../scripted-cluster.ts';
+import { tableOf } from '../tables.ts';
 
 const SHARE = READERS_SHARE * SET_CALLS_IN_FLIGHT_MAX;
 const TERMS = { timeoutMs: 1_000, signal: undefined, strict: false, floor: undefined };

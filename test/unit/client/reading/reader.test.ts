@@ -1,18 +1,18 @@
 import { once } from 'node:events';
 import { expect } from 'chai';
-import { type EarlyRange, SeqError } from '../../../../src/client/client.js';
-import { CURSOR_CHECKS_MAX } from '../../../../src/client/reading/cursor-checks.js';
-import { StableTracker, WAITING_MAX } from '../../../../src/client/reading/stable-tracker.js';
-import { POLL_EVERY_MS, POLLS_MAX } from '../../../../src/client/transport/watched-owner.js';
-import { stableAfterMsOf } from '../../../../src/model/stable.js';
-import { RESULT_KIND } from '../../../../src/rpc/codec/exchange.js';
-import { WATCH_SILENCE_MAX_MS } from '../../../../src/rpc/limits.js';
-import { errorToDetail } from '../../../../src/rpc/status.js';
-import { expectIdle } from '../../../harness/idle.js';
-import { violation } from '../../../harness/violation.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
-import { ScriptedCluster } from '../scripted-cluster.js';
-import { tableOf } from '../tables.js';
+import { type EarlyRange, SeqError } from '../../../../src/client/client.ts';
+import { CURSOR_CHECKS_MAX } from '../../../../src/client/reading/cursor-checks.ts';
+import { StableTracker, WAITING_MAX } from '../../../../src/client/reading/stable-tracker.ts';
+import { POLL_EVERY_MS, POLLS_MAX } from '../../../../src/client/transport/watched-owner.ts';
+import { stableAfterMsOf } from '../../../../src/model/stable.ts';
+import { RESULT_KIND } from '../../../../src/rpc/codec/exchange.ts';
+import { WATCH_SILENCE_MAX_MS } from '../../../../src/rpc/limits.ts';
+import { errorToDetail } from '../../../../src/rpc/status.ts';
+import { expectIdle } from '../../../harness/idle.ts';
+import { violation } from '../../../harness/violation.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
+import { ScriptedCluster } from '../scripted-cluster.ts';
+import { tableOf } from '../tables.ts';
 
 const STRETCHED_MS = stableAfterMsOf({});
 

@@ -1,10 +1,10 @@
 import { expect } from 'chai';
-import { SeqClient, SeqError } from '../../../../src/client/client.js';
-import { AddressAdvice, WARN_AFTER_MS } from '../../../../src/client/routing/address-advice.js';
-import { MemorySeqServer } from '../../../../src/client/testing.js';
-import { errorOf } from '../../rpc/fixture.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
-import { FaultyProxy } from '../../../harness/network/faulty-proxy.js';
+import { SeqClient, SeqError } from '../../../../src/client/client.ts';
+import { AddressAdvice, WARN_AFTER_MS } from '../../../../src/client/routing/address-advice.ts';
+import { MemorySeqServer } from '../../../../src/client/testing.ts';
+import { errorOf } from '../../rpc/fixture.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
+import { FaultyProxy } from '../../../harness/network/faulty-proxy.ts';
 
 describe('a client that cannot reach an advertised address', () => {
   const REFUSED = new SeqError('UNAVAILABLE', 'refused');

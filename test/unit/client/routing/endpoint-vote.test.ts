@@ -1,14 +1,14 @@
 import { Metadata } from '@grpc/grpc-js';
 import { expect } from 'chai';
-import { sleep } from '../../../../src/base/clock.js';
-import { type SeqClientOptions, SeqError } from '../../../../src/client/client.js';
-import { RECHECK_EVERY_MS } from '../../../../src/client/routing/endpoint-vote.js';
-import type { ClusterIdentity } from '../../../../src/model/identity.js';
-import { tableToWire } from '../../../../src/rpc/codec/model.js';
-import { requireTarget, setTarget } from '../../../../src/rpc/misdirected.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
-import { ScriptedCluster } from '../scripted-cluster.js';
-import { tableOf } from '../tables.js';
+import { sleep } from '../../../../src/base/clock.ts';
+import { type SeqClientOptions, SeqError } from '../../../../src/client/client.ts';
+import { RECHECK_EVERY_MS } from '../../../../src/client/routing/endpoint-vote.ts';
+import type { ClusterIdentity } from '../../../../src/model/identity.ts';
+import { tableToWire } from '../../../../src/rpc/codec/model.ts';
+import { requireTarget, setTarget } from '../../../../src/rpc/misdirected.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
+import { ScriptedCluster } from '../scripted-cluster.ts';
+import { tableOf } from '../tables.ts';
 
 const id = (digit: string) => digit.repeat(32);
 const HISTORIES: Record<string, ClusterIdentity> = {

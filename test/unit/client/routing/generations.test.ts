@@ -1,11 +1,11 @@
 import { expect } from 'chai';
-import { ReplyValidator } from '../../../../src/client/routing/reply-validator.js';
-import { RoutingCache } from '../../../../src/client/routing/table.js';
-import type { RoutingTable } from '../../../../src/model/routing.js';
-import { NO_VERSION } from '../../../../src/model/version.js';
-import { tableToWire } from '../../../../src/rpc/codec/model.js';
-import { misdirected } from '../../../../src/rpc/misdirected.js';
-import { tableOf } from '../tables.js';
+import { ReplyValidator } from '../../../../src/client/routing/reply-validator.ts';
+import { RoutingCache } from '../../../../src/client/routing/table.ts';
+import type { RoutingTable } from '../../../../src/model/routing.ts';
+import { NO_VERSION } from '../../../../src/model/version.ts';
+import { tableToWire } from '../../../../src/rpc/codec/model.ts';
+import { misdirected } from '../../../../src/rpc/misdirected.ts';
+import { tableOf } from '../tables.ts';
 
 const [OWN, OTHER] = ['a'.repeat(32), 'b'.repeat(32)];
 const GENERATION = 7;

@@ -1,12 +1,12 @@
 import { expect } from 'chai';
-import { SeqClient } from '../../../../src/client/client.js';
-import { MemorySeqServer, type SetMap } from '../../../../src/client/testing.js';
-import type { RoutingTable } from '../../../../src/model/routing.js';
-import { NO_FOUNDING_ID } from '../../../../src/model/sets.js';
-import { setMapToWire, tableToWire } from '../../../../src/rpc/codec/model.js';
-import { SkippingClock } from '../../../harness/skipping-clock.js';
-import { ScriptedCluster } from '../scripted-cluster.js';
-import { tableOf } from '../tables.js';
+import { SeqClient } from '../../../../src/client/client.ts';
+import { MemorySeqServer, type SetMap } from '../../../../src/client/testing.ts';
+import type { RoutingTable } from '../../../../src/model/routing.ts';
+import { NO_FOUNDING_ID } from '../../../../src/model/sets.ts';
+import { setMapToWire, tableToWire } from '../../../../src/rpc/codec/model.ts';
+import { SkippingClock } from '../../../harness/skipping-clock.ts';
+import { ScriptedCluster } from '../scripted-cluster.ts';
+import { tableOf } from '../tables.ts';
 
 const [OWN, OTHER, THIRD, FOUNDING] = ['a'.repeat(32), 'b'.repeat(32), 'c'.repeat(32), 'f'.repeat(32)];
 

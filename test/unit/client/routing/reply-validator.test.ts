@@ -1,12 +1,12 @@
 import { expect } from 'chai';
-import { ReplyValidator } from '../../../../src/client/routing/reply-validator.js';
-import { RoutingCache } from '../../../../src/client/routing/table.js';
-import { parseUid } from '../../../../src/model/ids.js';
-import { diffTables } from '../../../../src/model/routing-delta.js';
-import type { RoutingTable } from '../../../../src/model/routing.js';
-import { NO_VERSION } from '../../../../src/model/version.js';
-import { deltaToWire, tableToWire } from '../../../../src/rpc/codec/model.js';
-import { tableOf } from '../tables.js';
+import { ReplyValidator } from '../../../../src/client/routing/reply-validator.ts';
+import { RoutingCache } from '../../../../src/client/routing/table.ts';
+import { parseUid } from '../../../../src/model/ids.ts';
+import { diffTables } from '../../../../src/model/routing-delta.ts';
+import type { RoutingTable } from '../../../../src/model/routing.ts';
+import { NO_VERSION } from '../../../../src/model/version.ts';
+import { deltaToWire, tableToWire } from '../../../../src/rpc/codec/model.ts';
+import { tableOf } from '../tables.ts';
 
 const [FIRST, SECOND, THIRD] = [tableOf(1, ['a:1', 'a:1']), tableOf(2, ['a:1', 'b:1']), tableOf(3, ['a:1', 'c:1'])];
 

@@ -1,11 +1,11 @@
 import { expect } from 'chai';
-import { sleep } from '../../../../src/base/clock.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import { RouteRefresh } from '../../../../src/client/routing/route-refresh.js';
-import type { ChannelCallOptions } from '../../../../src/rpc/client/channel.js';
-import { expectIdle } from '../../../harness/idle.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { sleep } from '../../../../src/base/clock.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { RouteRefresh } from '../../../../src/client/routing/route-refresh.ts';
+import type { ChannelCallOptions } from '../../../../src/rpc/client/channel.ts';
+import { expectIdle } from '../../../harness/idle.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 describe('client/route-refresh', () => {
   it('queries only one node if that node responds', async () => {

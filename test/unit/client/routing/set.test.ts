@@ -1,11 +1,11 @@
 import { expect } from 'chai';
-import { SeqClient, SeqError } from '../../../../src/client/client.js';
-import { MemorySeqServer, type SetMap } from '../../../../src/client/testing.js';
-import { setMapToWire, tableToWire } from '../../../../src/rpc/codec/model.js';
-import { expectIdle } from '../../../harness/idle.js';
-import { SkippingClock } from '../../../harness/skipping-clock.js';
-import { ScriptedCluster } from '../scripted-cluster.js';
-import { tableOf } from '../tables.js';
+import { SeqClient, SeqError } from '../../../../src/client/client.ts';
+import { MemorySeqServer, type SetMap } from '../../../../src/client/testing.ts';
+import { setMapToWire, tableToWire } from '../../../../src/rpc/codec/model.ts';
+import { expectIdle } from '../../../harness/idle.ts';
+import { SkippingClock } from '../../../harness/skipping-clock.ts';
+import { ScriptedCluster } from '../scripted-cluster.ts';
+import { tableOf } from '../tables.ts';
 
 const SET_SIZE = 1_000n;
 

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import { errorToDetail } from '../../../../src/rpc/status.js';
-import { ScriptedCluster } from '../scripted-cluster.js';
-import { tableOf } from '../tables.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { errorToDetail } from '../../../../src/rpc/status.ts';
+import { ScriptedCluster } from '../scripted-cluster.ts';
+import { tableOf } from '../tables.ts';
 
 describe('a client that has missed a routing update', () => {
   it('fetches the table after a redirect without one, so the next call goes to the owner', async () => {

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { RoutingCache } from '../../../../src/client/routing/table.js';
-import { parseUid } from '../../../../src/model/ids.js';
-import { diffTables } from '../../../../src/model/routing-delta.js';
-import { tableOf } from '../tables.js';
+import { RoutingCache } from '../../../../src/client/routing/table.ts';
+import { parseUid } from '../../../../src/model/ids.ts';
+import { diffTables } from '../../../../src/model/routing-delta.ts';
+import { tableOf } from '../tables.ts';
 
 describe('RoutingCache', () => {
   it('has no owners or addresses before the first table', () => {

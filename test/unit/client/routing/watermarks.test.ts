@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { HighWatermarks } from '../../../../src/client/routing/reply-validator.js';
-import type { SectionId } from '../../../../src/model/ids.js';
+import { HighWatermarks } from '../../../../src/client/routing/reply-validator.ts';
+import type { SectionId } from '../../../../src/model/ids.ts';
 
 describe('HighWatermarks', () => {
   it('keeps the highest number of each uid', () => {

@@ -1,17 +1,17 @@
 import { expect } from 'chai';
-import { Canceller } from '../../../../src/base/cancellation.js';
-import { SeqError, type SeqErrorOptions } from '../../../../src/base/errors.js';
-import { RoutingCache } from '../../../../src/client/routing/table.js';
-import { type AttemptScope, Attempts } from '../../../../src/client/transport/attempt.js';
-import { CURRENT, rangeOp } from '../../../../src/client/transport/operations.js';
-import { parseUid } from '../../../../src/model/ids.js';
-import { tableToWire } from '../../../../src/rpc/codec/model.js';
-import type { OpsFrame, OpsReply } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { errorToDetail } from '../../../../src/rpc/status.js';
-import { expectIdle } from '../../../harness/idle.js';
-import { SkippingClock } from '../../../harness/skipping-clock.js';
-import { fakeChannels, type FakeStream } from '../fake-stream.js';
-import { tableOf } from '../tables.js';
+import { Canceller } from '../../../../src/base/cancellation.ts';
+import { SeqError, type SeqErrorOptions } from '../../../../src/base/errors.ts';
+import { RoutingCache } from '../../../../src/client/routing/table.ts';
+import { type AttemptScope, Attempts } from '../../../../src/client/transport/attempt.ts';
+import { CURRENT, rangeOp } from '../../../../src/client/transport/operations.ts';
+import { parseUid } from '../../../../src/model/ids.ts';
+import { tableToWire } from '../../../../src/rpc/codec/model.ts';
+import type { OpsFrame, OpsReply } from '../../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import { errorToDetail } from '../../../../src/rpc/status.ts';
+import { expectIdle } from '../../../harness/idle.ts';
+import { SkippingClock } from '../../../harness/skipping-clock.ts';
+import { fakeChannels, type FakeStream } from '../fake-stream.ts';
+import { tableOf } from '../tables.ts';
 
 const OPTIONS = { timeoutMs: 100 };
 const SCOPE: AttemptScope = {

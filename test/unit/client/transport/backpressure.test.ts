@@ -1,15 +1,15 @@
 import { expect } from 'chai';
-import { Canceller } from '../../../../src/base/cancellation.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import { RoutingCache } from '../../../../src/client/routing/table.js';
-import { Attempts } from '../../../../src/client/transport/attempt.js';
-import { rangeOp } from '../../../../src/client/transport/operations.js';
-import { parseUid } from '../../../../src/model/ids.js';
-import { tableToWire } from '../../../../src/rpc/codec/model.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
-import { fakeChannels, type FakeStream } from '../fake-stream.js';
-import { ScriptedCluster } from '../scripted-cluster.js';
-import { tableOf } from '../tables.js';
+import { Canceller } from '../../../../src/base/cancellation.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { RoutingCache } from '../../../../src/client/routing/table.ts';
+import { Attempts } from '../../../../src/client/transport/attempt.ts';
+import { rangeOp } from '../../../../src/client/transport/operations.ts';
+import { parseUid } from '../../../../src/model/ids.ts';
+import { tableToWire } from '../../../../src/rpc/codec/model.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
+import { fakeChannels, type FakeStream } from '../fake-stream.ts';
+import { ScriptedCluster } from '../scripted-cluster.ts';
+import { tableOf } from '../tables.ts';
 
 describe('a client whose stream is full', () => {
   it('redirects a queued call whose section has moved, and sends the other once the stream drains', async () => {

@@ -1,15 +1,15 @@
 import { expect } from 'chai';
-import { toBigInt } from '../../../../src/base/uint64.js';
-import { OrderChecker } from '../../../../src/client/order-checker.js';
-import { ReplyValidator } from '../../../../src/client/routing/reply-validator.js';
-import { RoutingCache } from '../../../../src/client/routing/table.js';
-import { FlushScheduler } from '../../../../src/client/transport/flush-scheduler.js';
-import type { AnswerValidator } from '../../../../src/client/transport/frame.js';
-import { OperationStream } from '../../../../src/client/transport/stream.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
-import { fakeChannels, type FakeStream } from '../fake-stream.js';
-import { tableOf } from '../tables.js';
+import { toBigInt } from '../../../../src/base/uint64.ts';
+import { OrderChecker } from '../../../../src/client/order-checker.ts';
+import { ReplyValidator } from '../../../../src/client/routing/reply-validator.ts';
+import { RoutingCache } from '../../../../src/client/routing/table.ts';
+import { FlushScheduler } from '../../../../src/client/transport/flush-scheduler.ts';
+import type { AnswerValidator } from '../../../../src/client/transport/frame.ts';
+import { OperationStream } from '../../../../src/client/transport/stream.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
+import { fakeChannels, type FakeStream } from '../fake-stream.ts';
+import { tableOf } from '../tables.ts';
 
 describe('a frame that is validated as a whole', () => {
   it('has the same results as per-operation validation, for random faulty replies', async () => {

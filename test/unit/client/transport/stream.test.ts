@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import { ATTEMPT_MAX_MS } from '../../../../src/client/retry.js';
-import { HighWatermarks } from '../../../../src/client/routing/reply-validator.js';
-import { FlushScheduler } from '../../../../src/client/transport/flush-scheduler.js';
-import type { Ops } from '../../../../src/client/transport/frame.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { ATTEMPT_MAX_MS } from '../../../../src/client/retry.ts';
+import { HighWatermarks } from '../../../../src/client/routing/reply-validator.ts';
+import { FlushScheduler } from '../../../../src/client/transport/flush-scheduler.ts';
+import type { Ops } from '../../../../src/client/transport/frame.ts';
 import {
   FRAMES_IN_FLIGHT,
   type ReplyHandler,
@@ -12,14 +12,14 @@ import {
   HOLD_MAX_MS,
   SLOW_SERVER_GRACE_MS,
   SMALL_FRAME_OPS,
-} from '../../../../src/client/transport/stream.js';
-import { NO_VERSION } from '../../../../src/model/version.js';
-import { OPS_PER_FRAME_MAX } from '../../../../src/rpc/limits.js';
-import { errorFromDetail, errorToDetail } from '../../../../src/rpc/status.js';
-import { expectIdle } from '../../../harness/idle.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
-import { nextTurn } from '../../../harness/until.js';
-import { fakeChannels, FakeStream } from '../fake-stream.js';
+} from '../../../../src/client/transport/stream.ts';
+import { NO_VERSION } from '../../../../src/model/version.ts';
+import { OPS_PER_FRAME_MAX } from '../../../../src/rpc/limits.ts';
+import { errorFromDetail, errorToDetail } from '../../../../src/rpc/status.ts';
+import { expectIdle } from '../../../harness/idle.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
+import { nextTurn } from '../../../harness/until.ts';
+import { fakeChannels, FakeStream } from '../fake-stream.ts';
 
 describe('OperationStream', () => {
   let fixture: Fixture;

@@ -1,13 +1,13 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import { PROBES_MAX } from '../../../../src/client/transport/watch.js';
-import { sharedCore } from '../../../../src/gateway/backend.js';
-import { parseUid } from '../../../../src/model/ids.js';
-import { tableToWire } from '../../../../src/rpc/codec/model.js';
-import { errorToDetail } from '../../../../src/rpc/status.js';
-import { expectIdle } from '../../../harness/idle.js';
-import { ScriptedCluster } from '../scripted-cluster.js';
-import { tableOf } from '../tables.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { PROBES_MAX } from '../../../../src/client/transport/watch.ts';
+import { sharedCore } from '../../../../src/gateway/backend.ts';
+import { parseUid } from '../../../../src/model/ids.ts';
+import { tableToWire } from '../../../../src/rpc/codec/model.ts';
+import { errorToDetail } from '../../../../src/rpc/status.ts';
+import { expectIdle } from '../../../harness/idle.ts';
+import { ScriptedCluster } from '../scripted-cluster.ts';
+import { tableOf } from '../tables.ts';
 
 const COUNT = 2_500;
 const OUTAGE = new SeqError('UNAVAILABLE', 'no lease');

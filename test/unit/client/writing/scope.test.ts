@@ -7,14 +7,14 @@ import {
   type ScopeOptions,
   SeqClient,
   SeqError,
-} from '../../../../src/client/client.js';
-import { SCOPE_RESERVATIONS_MAX } from '../../../../src/client/writing/scope.js';
-import { MemorySeqServer } from '../../../../src/client/testing.js';
-import { FIRST_LIMIT, LATE_SCORE_MAX } from '../../../../src/client/writing/write-limiter.js';
-import { CLOSE_GRACE_MS } from '../../../../src/client/writing/writer.js';
-import { expectIdle } from '../../../harness/idle.js';
-import { violation } from '../../../harness/violation.js';
-import { ScriptedWrites, WRITE_TIMEOUT_MS } from '../scripted-writes.js';
+} from '../../../../src/client/client.ts';
+import { SCOPE_RESERVATIONS_MAX } from '../../../../src/client/writing/scope.ts';
+import { MemorySeqServer } from '../../../../src/client/testing.ts';
+import { FIRST_LIMIT, LATE_SCORE_MAX } from '../../../../src/client/writing/write-limiter.ts';
+import { CLOSE_GRACE_MS } from '../../../../src/client/writing/writer.ts';
+import { expectIdle } from '../../../harness/idle.ts';
+import { violation } from '../../../harness/violation.ts';
+import { ScriptedWrites, WRITE_TIMEOUT_MS } from '../scripted-writes.ts';
 
 describe('client/writing/scope', () => {
   let cluster: ScriptedWrites;

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { type Begin, Expired, LateCommit, RolledBack, type Work } from '../../../../src/client/client.js';
-import { expectIdle } from '../../../harness/idle.js';
-import { ScriptedWrites, WRITE_TIMEOUT_MS } from '../scripted-writes.js';
+import { type Begin, Expired, LateCommit, RolledBack, type Work } from '../../../../src/client/client.ts';
+import { expectIdle } from '../../../harness/idle.ts';
+import { ScriptedWrites, WRITE_TIMEOUT_MS } from '../scripted-writes.ts';
 
 describe('client/writing/transaction', () => {
   let cluster: ScriptedWrites;

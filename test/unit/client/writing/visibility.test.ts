@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import type { Counter } from '../../../../src/client/client.js';
-import { VISIBILITY_CHECKS_MAX, VISIBILITY_TIMEOUT_MS } from '../../../../src/client/writing/visibility.js';
-import { expectIdle } from '../../../harness/idle.js';
-import { ScriptedWrites, WRITE_TIMEOUT_MS } from '../scripted-writes.js';
+import type { Counter } from '../../../../src/client/client.ts';
+import { VISIBILITY_CHECKS_MAX, VISIBILITY_TIMEOUT_MS } from '../../../../src/client/writing/visibility.ts';
+import { expectIdle } from '../../../harness/idle.ts';
+import { ScriptedWrites, WRITE_TIMEOUT_MS } from '../scripted-writes.ts';
 
 describe('client/writing/visibility', () => {
   let cluster: ScriptedWrites;

@@ -1,7 +1,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect } from 'chai';
-import { systemClock } from '../../../../src/base/clock.js';
-import { WatchedWrite, WorkAttempt } from '../../../../src/client/writing/work-attempt.js';
+import { systemClock } from '../../../../src/base/clock.ts';
+import { WatchedWrite, WorkAttempt } from '../../../../src/client/writing/work-attempt.ts';
 
 describe('WorkAttempt', () => {
   const outcomeOf = (attempt: WorkAttempt) =>

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { Canceller } from '../../../../src/base/cancellation.js';
-import { sleep, systemClock } from '../../../../src/base/clock.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import type { CallOptions, StoreRecord } from '../../../../src/client/client.js';
+import { Canceller } from '../../../../src/base/cancellation.ts';
+import { sleep, systemClock } from '../../../../src/base/clock.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import type { CallOptions, StoreRecord } from '../../../../src/client/client.ts';
 import {
   FIRST_LIMIT,
   LATE_SCORE_MAX,
@@ -10,11 +10,11 @@ import {
   REPEAT_WAIT_MAX_MS,
   WAITING_MAX,
   WriteLimiter,
-} from '../../../../src/client/writing/write-limiter.js';
-import { OP_KIND, RESULT_KIND } from '../../../../src/rpc/codec/exchange.js';
-import { errorToDetail } from '../../../../src/rpc/status.js';
-import { expectIdle } from '../../../harness/idle.js';
-import { ScriptedCluster } from '../scripted-cluster.js';
+} from '../../../../src/client/writing/write-limiter.ts';
+import { OP_KIND, RESULT_KIND } from '../../../../src/rpc/codec/exchange.ts';
+import { errorToDetail } from '../../../../src/rpc/status.ts';
+import { expectIdle } from '../../../harness/idle.ts';
+import { ScriptedCluster } from '../scripted-cluster.ts';
 
 const TIMEOUT_MS = 10_000;
 

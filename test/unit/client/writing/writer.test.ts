@@ -1,26 +1,26 @@
 import { expect } from 'chai';
-import { Canceller } from '../../../../src/base/cancellation.js';
-import { sleep } from '../../../../src/base/clock.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import type { Calls } from '../../../../src/client/calls.js';
+import { Canceller } from '../../../../src/base/cancellation.ts';
+import { sleep } from '../../../../src/base/clock.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import type { Calls } from '../../../../src/client/calls.ts';
 import {
   type CallOptions,
   LateCommit,
   RolledBack,
   type SeqClient,
   type StoreRecords,
-} from '../../../../src/client/client.js';
-import { HOLD_MAX_MS } from '../../../../src/client/transport/stream.js';
-import { CLOSE_GRACE_MS, Writer } from '../../../../src/client/writing/writer.js';
-import { makeKeySlots } from '../../../../src/model/keys.js';
-import { OP_KIND, RESULT_KIND } from '../../../../src/rpc/codec/exchange.js';
-import { OpsFrame } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { errorToDetail } from '../../../../src/rpc/status.js';
-import { expectIdle } from '../../../harness/idle.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
-import { type Result, ScriptedCluster, type SeenOp } from '../scripted-cluster.js';
-import { ScriptedWrites } from '../scripted-writes.js';
-import { tableOf } from '../tables.js';
+} from '../../../../src/client/client.ts';
+import { HOLD_MAX_MS } from '../../../../src/client/transport/stream.ts';
+import { CLOSE_GRACE_MS, Writer } from '../../../../src/client/writing/writer.ts';
+import { makeKeySlots } from '../../../../src/model/keys.ts';
+import { OP_KIND, RESULT_KIND } from '../../../../src/rpc/codec/exchange.ts';
+import { OpsFrame } from '../../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import { errorToDetail } from '../../../../src/rpc/status.ts';
+import { expectIdle } from '../../../harness/idle.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
+import { type Result, ScriptedCluster, type SeenOp } from '../scripted-cluster.ts';
+import { ScriptedWrites } from '../scripted-writes.ts';
+import { tableOf } from '../tables.ts';
 
 /** Uids 1 and 2 belong to one owner, and this one to another. */
 const FAR = 101;

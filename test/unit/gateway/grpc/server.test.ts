@@ -2,28 +2,28 @@ import { once } from 'node:events';
 import { BinaryWriter, WireType } from '@bufbuild/protobuf/wire';
 import type { MethodDefinition } from '@grpc/grpc-js';
 import { expect } from 'chai';
-import { AllocServer } from '../../../../src/alloc/server.js';
-import { systemClock as clock } from '../../../../src/base/clock.js';
-import { systemRandom as random } from '../../../../src/base/random.js';
-import { fetchTable } from '../../../../src/admin/cluster-search.js';
-import { SeqClient, type SeqClientOptions } from '../../../../src/client/client.js';
-import { MemorySeqServer, type MemorySeqServerOptions } from '../../../../src/client/testing.js';
-import type { Running } from '../../../../src/daemon/process.js';
-import { ChannelPool } from '../../../../src/rpc/client/channel-pool.js';
-import { exchangeMethod } from '../../../../src/rpc/codec/exchange.js';
+import { AllocServer } from '../../../../src/alloc/server.ts';
+import { systemClock as clock } from '../../../../src/base/clock.ts';
+import { systemRandom as random } from '../../../../src/base/random.ts';
+import { fetchTable } from '../../../../src/admin/cluster-search.ts';
+import { SeqClient, type SeqClientOptions } from '../../../../src/client/client.ts';
+import { MemorySeqServer, type MemorySeqServerOptions } from '../../../../src/client/testing.ts';
+import type { Running } from '../../../../src/daemon/process.ts';
+import { ChannelPool } from '../../../../src/rpc/client/channel-pool.ts';
+import { exchangeMethod } from '../../../../src/rpc/codec/exchange.ts';
 import {
   RouteServiceService as Route,
   SeqServiceService as Seq,
   SettleOutcome,
-} from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { RespClient } from '../../../harness/interfaces/resp.js';
-import { until } from '../../../harness/until.js';
-import { FakeStore } from '../../../harness/fixtures/fake-store.js';
-import { FaultyProxy } from '../../../harness/network/faulty-proxy.js';
-import { serveStore } from '../../alloc/store-over-wire.js';
-import { errorOf } from '../../rpc/fixture.js';
-import { ask } from '../http/client.js';
-import { startGateway } from '../role.js';
+} from '../../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import { RespClient } from '../../../harness/interfaces/resp.ts';
+import { until } from '../../../harness/until.ts';
+import { FakeStore } from '../../../harness/fixtures/fake-store.ts';
+import { FaultyProxy } from '../../../harness/network/faulty-proxy.ts';
+import { serveStore } from '../../alloc/store-over-wire.ts';
+import { errorOf } from '../../rpc/fixture.ts';
+import { ask } from '../http/client.ts';
+import { startGateway } from '../role.ts';
 
 const LIMIT_MS = 20_000;
 const NO_BYTES = Buffer.alloc(0);

@@ -1,20 +1,20 @@
 import { expect } from 'chai';
-import { BACKEND_LIMITS } from '../../../../src/gateway/backend.js';
-import { SEQ_SERVICE } from '../../../../src/service/codec.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import type { Subscriber } from '../../../../src/client/transport/watched-owner.js';
-import { ExchangeRelay, GATHER_MS, OPEN_FRAMES_MAX } from '../../../../src/gateway/grpc/exchange.js';
-import { withTextId } from '../../../../src/gateway/grpc/server.js';
-import type { Outcome } from '../../../../src/model/operation.js';
-import { LINGER_MS, Watches } from '../../../../src/gateway/watches.js';
-import { WatchRelay } from '../../../../src/gateway/grpc/watch.js';
-import { parseUid, toEpoch, toSeq } from '../../../../src/model/ids.js';
-import { WATCH_HEARTBEAT_EVERY_MS } from '../../../../src/rpc/limits.js';
-import { Handlers } from '../../../../src/rpc/server/service.js';
-import { ReplyBuilder } from '../../../../src/service/reply-builder.js';
-import { FakeStream, frameOf, shown } from '../../../harness/fixtures/exchange.js';
-import { counterOf, FakeWatch } from '../../alloc/api/service-fixture.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { BACKEND_LIMITS } from '../../../../src/gateway/backend.ts';
+import { SEQ_SERVICE } from '../../../../src/service/codec.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import type { Subscriber } from '../../../../src/client/transport/watched-owner.ts';
+import { ExchangeRelay, GATHER_MS, OPEN_FRAMES_MAX } from '../../../../src/gateway/grpc/exchange.ts';
+import { withTextId } from '../../../../src/gateway/grpc/server.ts';
+import type { Outcome } from '../../../../src/model/operation.ts';
+import { LINGER_MS, Watches } from '../../../../src/gateway/watches.ts';
+import { WatchRelay } from '../../../../src/gateway/grpc/watch.ts';
+import { parseUid, toEpoch, toSeq } from '../../../../src/model/ids.ts';
+import { WATCH_HEARTBEAT_EVERY_MS } from '../../../../src/rpc/limits.ts';
+import { Handlers } from '../../../../src/rpc/server/service.ts';
+import { ReplyBuilder } from '../../../../src/service/reply-builder.ts';
+import { FakeStream, frameOf, shown } from '../../../harness/fixtures/exchange.ts';
+import { counterOf, FakeWatch } from '../../alloc/api/service-fixture.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 const numberOf = (seq: bigint): Outcome => ({
   type: 'allocation',

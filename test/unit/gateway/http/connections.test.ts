@@ -1,9 +1,9 @@
 import { expect } from 'chai';
 import { IncomingMessage, ServerResponse } from 'node:http';
 import { Socket } from 'node:net';
-import { Connections, HttpRequest } from '../../../../src/gateway/http/connections.js';
-import { GATEWAY_LIMITS } from '../../../../src/gateway/http/limits.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { Connections, HttpRequest } from '../../../../src/gateway/http/connections.ts';
+import { GATEWAY_LIMITS } from '../../../../src/gateway/http/limits.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 describe('the connections of an HTTP port', () => {
   // Whether a response that is queued behind another reports the close depends on the version of Node.

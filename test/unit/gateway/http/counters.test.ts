@@ -1,15 +1,15 @@
 import { expect } from 'chai';
-import { systemClock as clock } from '../../../../src/base/clock.js';
-import { MemorySeqServer } from '../../../../src/client/testing.js';
-import type { Backend } from '../../../../src/gateway/backend.js';
-import type { GatewayLimits } from '../../../../src/gateway/http/limits.js';
-import { parseUid } from '../../../../src/model/ids.js';
-import { HttpGateway } from '../../../../src/gateway/http/server.js';
-import type { Cost } from '../../../../src/model/operation.js';
-import { backendTo, fakeBackend } from '../../../harness/fixtures/backend.js';
-import { expectIdle } from '../../../harness/idle.js';
-import { untilTrue } from '../../../harness/until.js';
-import { ask, RawConnection, type Reply } from './client.js';
+import { systemClock as clock } from '../../../../src/base/clock.ts';
+import { MemorySeqServer } from '../../../../src/client/testing.ts';
+import type { Backend } from '../../../../src/gateway/backend.ts';
+import type { GatewayLimits } from '../../../../src/gateway/http/limits.ts';
+import { parseUid } from '../../../../src/model/ids.ts';
+import { HttpGateway } from '../../../../src/gateway/http/server.ts';
+import type { Cost } from '../../../../src/model/operation.ts';
+import { backendTo, fakeBackend } from '../../../harness/fixtures/backend.ts';
+import { expectIdle } from '../../../harness/idle.ts';
+import { untilTrue } from '../../../harness/until.ts';
+import { ask, RawConnection, type Reply } from './client.ts';
 
 const LONG_POLL = { after: '0', waitMs: 60_000 };
 

@@ -1,16 +1,16 @@
 import { expect } from 'chai';
-import { systemClock as clock } from '../../../../src/base/clock.js';
-import { ERRORS, SeqError } from '../../../../src/base/errors.js';
-import type { ClientCore } from '../../../../src/client/core.js';
-import { MemorySeqServer } from '../../../../src/client/testing.js';
-import { sharedCore } from '../../../../src/gateway/backend.js';
-import { ENDPOINTS } from '../../../../src/gateway/http/endpoints.js';
-import { ALL_ENDPOINTS, OPENAPI, ref, SCHEMAS } from '../../../../src/gateway/http/openapi.js';
-import { HTTP_STATUS } from '../../../../src/gateway/http/response.js';
-import { HttpGateway } from '../../../../src/gateway/http/server.js';
-import { backendTo, fakeBackend } from '../../../harness/fixtures/backend.js';
-import { ask, type Reply } from './client.js';
-import { faultsOf, resolve } from '../../../harness/interfaces/json-schema.js';
+import { systemClock as clock } from '../../../../src/base/clock.ts';
+import { ERRORS, SeqError } from '../../../../src/base/errors.ts';
+import type { ClientCore } from '../../../../src/client/core.ts';
+import { MemorySeqServer } from '../../../../src/client/testing.ts';
+import { sharedCore } from '../../../../src/gateway/backend.ts';
+import { ENDPOINTS } from '../../../../src/gateway/http/endpoints.ts';
+import { ALL_ENDPOINTS, OPENAPI, ref, SCHEMAS } from '../../../../src/gateway/http/openapi.ts';
+import { HTTP_STATUS } from '../../../../src/gateway/http/response.ts';
+import { HttpGateway } from '../../../../src/gateway/http/server.ts';
+import { backendTo, fakeBackend } from '../../../harness/fixtures/backend.ts';
+import { ask, type Reply } from './client.ts';
+import { faultsOf, resolve } from '../../../harness/interfaces/json-schema.ts';
 
 describe("the HTTP port's OpenAPI document", () => {
   let memory: MemorySeqServer;

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { ERRORS, SeqError } from '../../../../src/base/errors.js';
-import { errorResponse, HTTP_STATUS, HttpError } from '../../../../src/gateway/http/response.js';
+import { ERRORS, SeqError } from '../../../../src/base/errors.ts';
+import { errorResponse, HTTP_STATUS, HttpError } from '../../../../src/gateway/http/response.ts';
 
 describe('errorResponse', () => {
   it('has an HTTP status for every error code', () => {

@@ -1,16 +1,16 @@
 import { expect } from 'chai';
-import { systemClock as clock } from '../../../../src/base/clock.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import type { ClientCore } from '../../../../src/client/core.js';
-import { MemorySeqServer } from '../../../../src/client/testing.js';
-import { sharedCore } from '../../../../src/gateway/backend.js';
-import { GATEWAY_LIMITS } from '../../../../src/gateway/http/limits.js';
-import { type GatewayEvent, type GatewayOptions, HttpGateway } from '../../../../src/gateway/http/server.js';
-import { backendTo, fakeBackend } from '../../../harness/fixtures/backend.js';
-import { expectIdle } from '../../../harness/idle.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
-import { pause, untilTrue } from '../../../harness/until.js';
-import { ask, RawConnection, type TestRequest, type Reply } from './client.js';
+import { systemClock as clock } from '../../../../src/base/clock.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import type { ClientCore } from '../../../../src/client/core.ts';
+import { MemorySeqServer } from '../../../../src/client/testing.ts';
+import { sharedCore } from '../../../../src/gateway/backend.ts';
+import { GATEWAY_LIMITS } from '../../../../src/gateway/http/limits.ts';
+import { type GatewayEvent, type GatewayOptions, HttpGateway } from '../../../../src/gateway/http/server.ts';
+import { backendTo, fakeBackend } from '../../../harness/fixtures/backend.ts';
+import { expectIdle } from '../../../harness/idle.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
+import { pause, untilTrue } from '../../../harness/until.ts';
+import { ask, RawConnection, type TestRequest, type Reply } from './client.ts';
 
 const JSON_TYPE = { 'content-type': 'application/json' };
 

@@ -1,16 +1,16 @@
 import { expect } from 'chai';
-import { systemClock } from '../../../../src/base/clock.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import type { Subscriber } from '../../../../src/client/transport/watched-owner.js';
-import type { BackendOptions } from '../../../../src/gateway/backend.js';
-import type { RedisGatewayOptions } from '../../../../src/gateway/redis/server.js';
-import { ENDED_PER_TURN, LINGER_MS, OUTAGE_MS } from '../../../../src/gateway/watches.js';
-import { toEpoch } from '../../../../src/model/ids.js';
-import { fakeBackend } from '../../../harness/fixtures/backend.js';
-import { encode, plain, type RespClient, type Value } from '../../../harness/interfaces/resp.js';
-import { nextTurn, untilTrue } from '../../../harness/until.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
-import { redisFixture } from './fixture.js';
+import { systemClock } from '../../../../src/base/clock.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import type { Subscriber } from '../../../../src/client/transport/watched-owner.ts';
+import type { BackendOptions } from '../../../../src/gateway/backend.ts';
+import type { RedisGatewayOptions } from '../../../../src/gateway/redis/server.ts';
+import { ENDED_PER_TURN, LINGER_MS, OUTAGE_MS } from '../../../../src/gateway/watches.ts';
+import { toEpoch } from '../../../../src/model/ids.ts';
+import { fakeBackend } from '../../../harness/fixtures/backend.ts';
+import { encode, plain, type RespClient, type Value } from '../../../harness/interfaces/resp.ts';
+import { nextTurn, untilTrue } from '../../../harness/until.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
+import { redisFixture } from './fixture.ts';
 
 const OFTEN = { limits: { lateCheckEveryMs: 5, lateChecksMax: 2 } };
 /** The virtual clock is too slow for thousands of timers, and real ones would report an outage on a slow machine. */

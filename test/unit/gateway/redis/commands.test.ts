@@ -1,17 +1,17 @@
 import { readFileSync } from 'node:fs';
 import { expect } from 'chai';
 import { Redis } from 'ioredis';
-import { systemClock } from '../../../../src/base/clock.js';
-import { SeqClient } from '../../../../src/client/client.js';
-import type { Backend } from '../../../../src/gateway/backend.js';
-import { backendTo, fakeBackend } from '../../../harness/fixtures/backend.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
-import { SERVERS, type Server } from '../../contract/servers.js';
-import { redisFixture } from './fixture.js';
-import { encode, plain, type RespClient, type Value } from '../../../harness/interfaces/resp.js';
-import { untilTrue } from '../../../harness/until.js';
-import { NO_SETS } from '../../../../src/model/sets.js';
-import { tableOf } from '../../client/tables.js';
+import { systemClock } from '../../../../src/base/clock.ts';
+import { SeqClient } from '../../../../src/client/client.ts';
+import type { Backend } from '../../../../src/gateway/backend.ts';
+import { backendTo, fakeBackend } from '../../../harness/fixtures/backend.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
+import { SERVERS, type Server } from '../../contract/servers.ts';
+import { redisFixture } from './fixture.ts';
+import { encode, plain, type RespClient, type Value } from '../../../harness/interfaces/resp.ts';
+import { untilTrue } from '../../../harness/until.ts';
+import { NO_SETS } from '../../../../src/model/sets.ts';
+import { tableOf } from '../../client/tables.ts';
 
 const TABLE = tableOf(1, ['a:1']);
 

@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import { systemClock } from '../../../../src/base/clock.js';
-import type { Backend, BackendOptions } from '../../../../src/gateway/backend.js';
-import { RedisGateway, type RedisGatewayOptions } from '../../../../src/gateway/redis/server.js';
-import { fakeBackend, type FakeOwners } from '../../../harness/fixtures/backend.js';
-import { RespClient } from '../../../harness/interfaces/resp.js';
+import { systemClock } from '../../../../src/base/clock.ts';
+import type { Backend, BackendOptions } from '../../../../src/gateway/backend.ts';
+import { RedisGateway, type RedisGatewayOptions } from '../../../../src/gateway/redis/server.ts';
+import { fakeBackend, type FakeOwners } from '../../../harness/fixtures/backend.ts';
+import { RespClient } from '../../../harness/interfaces/resp.ts';
 
 /** Starts gateways and clients for the tests of a suite, and stops them after each test. */
 export function redisFixture() {

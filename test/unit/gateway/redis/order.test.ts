@@ -1,13 +1,13 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import type { Target } from '../../../../src/client/routing/table.js';
-import type { Local } from '../../../../src/gateway/backend.js';
-import type { Operation } from '../../../../src/model/operation.js';
-import { fakeBackend } from '../../../harness/fixtures/backend.js';
-import type { Value } from '../../../harness/interfaces/resp.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
-import { untilTrue } from '../../../harness/until.js';
-import { redisFixture } from './fixture.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import type { Target } from '../../../../src/client/routing/table.ts';
+import type { Local } from '../../../../src/gateway/backend.ts';
+import type { Operation } from '../../../../src/model/operation.ts';
+import { fakeBackend } from '../../../harness/fixtures/backend.ts';
+import type { Value } from '../../../harness/interfaces/resp.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
+import { untilTrue } from '../../../harness/until.ts';
+import { redisFixture } from './fixture.ts';
 
 const SEED_COUNT = 40;
 const COMMAND_COUNT = 80;

@@ -1,11 +1,11 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import type { Backend, BackendOptions } from '../../../../src/gateway/backend.js';
-import { backendTo } from '../../../harness/fixtures/backend.js';
-import { plain } from '../../../harness/interfaces/resp.js';
-import { untilTrue } from '../../../harness/until.js';
-import { SERVERS, type Server } from '../../contract/servers.js';
-import { redisFixture } from './fixture.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import type { Backend, BackendOptions } from '../../../../src/gateway/backend.ts';
+import { backendTo } from '../../../harness/fixtures/backend.ts';
+import { plain } from '../../../harness/interfaces/resp.ts';
+import { untilTrue } from '../../../harness/until.ts';
+import { SERVERS, type Server } from '../../contract/servers.ts';
+import { redisFixture } from './fixture.ts';
 
 describe('writers and readers on the Redis port of the owner', () => {
   const { start } = redisFixture();

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import { COMMAND_BYTES_MAX, CommandParser, INLINE_BYTES_MAX, WORDS_MAX } from '../../../../src/gateway/redis/parser.js';
-import { encode } from '../../../harness/interfaces/resp.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { COMMAND_BYTES_MAX, CommandParser, INLINE_BYTES_MAX, WORDS_MAX } from '../../../../src/gateway/redis/parser.ts';
+import { encode } from '../../../harness/interfaces/resp.ts';
 
 /** Returns the commands that the chunks hold, each as its words, and then the message of the error if there is one. */
 function parse(...chunks: readonly (Buffer | string)[]): (readonly string[] | string)[] {

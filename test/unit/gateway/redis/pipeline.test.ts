@@ -1,11 +1,11 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import type { BackendOptions, Local } from '../../../../src/gateway/backend.js';
-import { REDIS_LIMITS } from '../../../../src/gateway/redis/limits.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
-import { type Forwarded, manualBackend, redisFixture } from './fixture.js';
-import { encode, plain, type RespClient } from '../../../harness/interfaces/resp.js';
-import { untilTrue } from '../../../harness/until.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import type { BackendOptions, Local } from '../../../../src/gateway/backend.ts';
+import { REDIS_LIMITS } from '../../../../src/gateway/redis/limits.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
+import { type Forwarded, manualBackend, redisFixture } from './fixture.ts';
+import { encode, plain, type RespClient } from '../../../harness/interfaces/resp.ts';
+import { untilTrue } from '../../../harness/until.ts';
 
 const KIB = 1024;
 

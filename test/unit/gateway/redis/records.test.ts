@@ -1,13 +1,13 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import { SeqClient } from '../../../../src/client/client.js';
-import { MemorySeqServer } from '../../../../src/client/testing.js';
-import type { Backend } from '../../../../src/gateway/backend.js';
-import { formatTicket, parseTicket } from '../../../../src/gateway/redis/ticket.js';
-import { backendTo, fakeBackend, type FakeOwners } from '../../../harness/fixtures/backend.js';
-import { redisFixture } from './fixture.js';
-import { encode, type RespClient } from '../../../harness/interfaces/resp.js';
-import { untilTrue } from '../../../harness/until.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { SeqClient } from '../../../../src/client/client.ts';
+import { MemorySeqServer } from '../../../../src/client/testing.ts';
+import type { Backend } from '../../../../src/gateway/backend.ts';
+import { formatTicket, parseTicket } from '../../../../src/gateway/redis/ticket.ts';
+import { backendTo, fakeBackend, type FakeOwners } from '../../../harness/fixtures/backend.ts';
+import { redisFixture } from './fixture.ts';
+import { encode, type RespClient } from '../../../harness/interfaces/resp.ts';
+import { untilTrue } from '../../../harness/until.ts';
 
 describe('writers and readers on the Redis port', () => {
   const { start } = redisFixture();

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { bytesOf } from '../../../harness/fixtures/raft-storage.js';
-import { codeOf, DriverFixture, TICK_MS, watch } from './fixture.js';
+import { bytesOf } from '../../../harness/fixtures/raft-storage.ts';
+import { codeOf, DriverFixture, TICK_MS, watch } from './fixture.ts';
 
 const ELECTION_MS = 10 * TICK_MS;
 

@@ -1,10 +1,10 @@
 import { expect } from 'chai';
-import type { Clock } from '../../../../src/base/clock.js';
-import { COMMAND_BYTES_MAX } from '../../../../src/raft/driver/driver.js';
-import { expectIdle, standing } from '../../../harness/idle.js';
-import type { VirtualClock } from '../../../harness/virtual-clock.js';
-import { bytesOf } from '../../../harness/fixtures/raft-storage.js';
-import { codeOf, DriverFixture, TICK_MS, watch } from './fixture.js';
+import type { Clock } from '../../../../src/base/clock.ts';
+import { COMMAND_BYTES_MAX } from '../../../../src/raft/driver/driver.ts';
+import { expectIdle, standing } from '../../../harness/idle.ts';
+import type { VirtualClock } from '../../../harness/virtual-clock.ts';
+import { bytesOf } from '../../../harness/fixtures/raft-storage.ts';
+import { codeOf, DriverFixture, TICK_MS, watch } from './fixture.ts';
 
 describe('RaftDriver', () => {
   describe('leading', () => {

@@ -1,16 +1,16 @@
-import type { Clock } from '../../../../src/base/clock.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import type { ConfChange } from '../../../../src/raft/conf-change.js';
-import type { RaftOptions } from '../../../../src/raft/core.js';
-import { type DriverOptions, RaftDriver } from '../../../../src/raft/driver/driver.js';
-import type { RaftEvent, StateMachine, StateWrite } from '../../../../src/raft/driver/ports.js';
-import type { Message } from '../../../../src/raft/message.js';
-import { EMPTY_CONF_STATE, type Entry, type NodeId } from '../../../../src/raft/types.js';
-import { expectIdle, standing } from '../../../harness/idle.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
-import { bytesOf, MemoryStorage, textOf } from '../../../harness/fixtures/raft-storage.js';
-import { membersOf } from '../../../harness/fixtures/raft-node.js';
+import type { Clock } from '../../../../src/base/clock.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import type { ConfChange } from '../../../../src/raft/conf-change.ts';
+import type { RaftOptions } from '../../../../src/raft/core.ts';
+import { type DriverOptions, RaftDriver } from '../../../../src/raft/driver/driver.ts';
+import type { RaftEvent, StateMachine, StateWrite } from '../../../../src/raft/driver/ports.ts';
+import type { Message } from '../../../../src/raft/message.ts';
+import { EMPTY_CONF_STATE, type Entry, type NodeId } from '../../../../src/raft/types.ts';
+import { expectIdle, standing } from '../../../harness/idle.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
+import { bytesOf, MemoryStorage, textOf } from '../../../harness/fixtures/raft-storage.ts';
+import { membersOf } from '../../../harness/fixtures/raft-node.ts';
 
 export const TICK_MS = 100;
 /** Long enough for several elections. */

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import type { SeqError } from '../../../../src/base/errors.js';
-import { bytesOf } from '../../../harness/fixtures/raft-storage.js';
-import { codeOf, DriverFixture, TICK_MS, watch } from './fixture.js';
+import type { SeqError } from '../../../../src/base/errors.ts';
+import { bytesOf } from '../../../harness/fixtures/raft-storage.ts';
+import { codeOf, DriverFixture, TICK_MS, watch } from './fixture.ts';
 
 describe('RaftDriver, limits', () => {
   it('rejects more than 10,000 pending proposals with RESOURCE_EXHAUSTED and retryAfterMs', async () => {

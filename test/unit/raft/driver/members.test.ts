@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import type { SeqError } from '../../../../src/base/errors.js';
-import type { ConfChange, Transition } from '../../../../src/raft/conf-change.js';
-import { bytesOf } from '../../../harness/fixtures/raft-storage.js';
-import { changeOf, textOfConf } from '../../../harness/fixtures/raft-node.js';
-import { codeOf, DriverFixture, TICK_MS, watch } from './fixture.js';
+import type { SeqError } from '../../../../src/base/errors.ts';
+import type { ConfChange, Transition } from '../../../../src/raft/conf-change.ts';
+import { bytesOf } from '../../../harness/fixtures/raft-storage.ts';
+import { changeOf, textOfConf } from '../../../harness/fixtures/raft-node.ts';
+import { codeOf, DriverFixture, TICK_MS, watch } from './fixture.ts';
 
 function change(
   steps: string,

@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import type { RaftCore } from '../../../../src/raft/core.js';
-import { PendingReads } from '../../../../src/raft/driver/pending.js';
-import { DriverStats } from '../../../../src/raft/driver/stats.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import type { RaftCore } from '../../../../src/raft/core.ts';
+import { PendingReads } from '../../../../src/raft/driver/pending.ts';
+import { DriverStats } from '../../../../src/raft/driver/stats.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 /** More than may wait at once, in a few rounds. */
 const ROUNDS = 3;

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { expectIdle, standing } from '../../../harness/idle.js';
-import { bytesOf } from '../../../harness/fixtures/raft-storage.js';
-import { codeOf, DriverFixture, TICK_MS, watch } from './fixture.js';
+import { expectIdle, standing } from '../../../harness/idle.ts';
+import { bytesOf } from '../../../harness/fixtures/raft-storage.ts';
+import { codeOf, DriverFixture, TICK_MS, watch } from './fixture.ts';
 
 describe('RaftDriver, reads', () => {
   describe('readIndex', () => {

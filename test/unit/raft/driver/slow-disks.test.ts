@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { sleep } from '../../../../src/base/clock.js';
-import { bytesOf, MemoryStorage } from '../../../harness/fixtures/raft-storage.js';
-import { DriverFixture, type DriverNode, TICK_MS, watch } from './fixture.js';
+import { sleep } from '../../../../src/base/clock.ts';
+import { bytesOf, MemoryStorage } from '../../../harness/fixtures/raft-storage.ts';
+import { DriverFixture, type DriverNode, TICK_MS, watch } from './fixture.ts';
 
 const ELECTION_MS = 10 * TICK_MS;
 const SLOW_MS = 4 * ELECTION_MS;

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import type { Message } from '../../../../src/raft/message.js';
-import { bytesOf } from '../../../harness/fixtures/raft-storage.js';
-import { membersOf } from '../../../harness/fixtures/raft-node.js';
-import { type DriverNode, DriverFixture, TICK_MS, watch } from './fixture.js';
+import type { Message } from '../../../../src/raft/message.ts';
+import { bytesOf } from '../../../harness/fixtures/raft-storage.ts';
+import { membersOf } from '../../../harness/fixtures/raft-node.ts';
+import { type DriverNode, DriverFixture, TICK_MS, watch } from './fixture.ts';
 
 /** Proposes them one by one, each in a write of its own, so that the applied index is saved with the next. */
 async function proposeMany(fixture: DriverFixture, { driver }: DriverNode, count: number, from = 0): Promise<void> {

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { DriverStats } from '../../../../src/raft/driver/stats.js';
+import { DriverStats } from '../../../../src/raft/driver/stats.ts';
 
 const PEER = 2;
 

@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import type { RaftCore } from '../../../../src/raft/core.js';
-import { Ticker } from '../../../../src/raft/driver/ticker.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
-import { TestNode } from '../../../harness/fixtures/raft-node.js';
+import type { RaftCore } from '../../../../src/raft/core.ts';
+import { Ticker } from '../../../../src/raft/driver/ticker.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
+import { TestNode } from '../../../harness/fixtures/raft-node.ts';
 
 const TICK_MS = 50;
 const LIMITS = { electionTicks: 10, heartbeatTicks: 2 };

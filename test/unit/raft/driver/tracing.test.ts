@@ -8,10 +8,10 @@ import {
   SimpleSpanProcessor,
 } from '@opentelemetry/sdk-trace-node';
 import { expect } from 'chai';
-import { ProposalSpans } from '../../../../src/raft/driver/tracing.js';
-import { bytesOf } from '../../../harness/fixtures/raft-storage.js';
-import { projectRoot } from '../../../harness/project-root.js';
-import { DriverFixture } from './fixture.js';
+import { ProposalSpans } from '../../../../src/raft/driver/tracing.ts';
+import { bytesOf } from '../../../harness/fixtures/raft-storage.ts';
+import { projectRoot } from '../../../harness/project-root.ts';
+import { DriverFixture } from './fixture.ts';
 
 describe('ProposalSpans', () => {
   const exporter = new InMemorySpanExporter();

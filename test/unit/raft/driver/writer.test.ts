@@ -1,10 +1,10 @@
 import { expect } from 'chai';
-import type { AppendWork } from '../../../../src/raft/core.js';
-import type { RaftEvent, StateWrite } from '../../../../src/raft/driver/ports.js';
-import { LogWriter } from '../../../../src/raft/driver/writer.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
-import { bytesOf, entriesOf, MemoryStorage, textOf } from '../../../harness/fixtures/raft-storage.js';
-import { membersOf, snapshotAt } from '../../../harness/fixtures/raft-node.js';
+import type { AppendWork } from '../../../../src/raft/core.ts';
+import type { RaftEvent, StateWrite } from '../../../../src/raft/driver/ports.ts';
+import { LogWriter } from '../../../../src/raft/driver/writer.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
+import { bytesOf, entriesOf, MemoryStorage, textOf } from '../../../harness/fixtures/raft-storage.ts';
+import { membersOf, snapshotAt } from '../../../harness/fixtures/raft-node.ts';
 
 const MEMBERS = membersOf({ voters: [1] });
 

@@ -1,6 +1,6 @@
 import { readdirSync } from 'node:fs';
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
+import { SeqError } from '../../../../src/base/errors.ts';
 import {
   ACCESS,
   authorize,
@@ -12,7 +12,7 @@ import {
   type Role,
   ROLES,
   uriOf,
-} from '../../../../src/rpc/auth/access.js';
+} from '../../../../src/rpc/auth/access.ts';
 
 /** Who may do what, once more and by hand: a slip in the table under test must not be a slip here. */
 const MAY: Readonly<Record<Role, RegExp>> = {

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { CallerCertificates, RECENT_MS, TRACKED_CALLERS_MAX } from '../../../../src/rpc/auth/caller-certificates.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { CallerCertificates, RECENT_MS, TRACKED_CALLERS_MAX } from '../../../../src/rpc/auth/caller-certificates.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 const DAY_MS = 86_400_000;
 

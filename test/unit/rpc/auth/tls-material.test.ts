@@ -1,8 +1,8 @@
 import { X509Certificate } from 'node:crypto';
 import { expect } from 'chai';
-import { readCertificates, readPem, usableMaterial } from '../../../../src/rpc/auth/tls-material.js';
-import { TlsIdentity } from '../../../../src/rpc/auth/tls.js';
-import { ca, leaf, strangers } from '../../../harness/fixtures/certificates.js';
+import { readCertificates, readPem, usableMaterial } from '../../../../src/rpc/auth/tls-material.ts';
+import { TlsIdentity } from '../../../../src/rpc/auth/tls.ts';
+import { ca, leaf, strangers } from '../../../harness/fixtures/certificates.ts';
 
 const [one, two] = [ca.cert, strangers.cert];
 const subjectsOf = (pem: string): string[] =>

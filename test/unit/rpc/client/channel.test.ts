@@ -1,19 +1,19 @@
 import { expect } from 'chai';
-import { type Clock, systemClock } from '../../../../src/base/clock.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import { TlsIdentity } from '../../../../src/rpc/auth/tls.js';
-import { ChannelPool } from '../../../../src/rpc/client/channel-pool.js';
-import { type Channel, GrpcChannel } from '../../../../src/rpc/client/channel.js';
-import { SILENT_MS } from '../../../../src/rpc/client/keepalive.js';
-import { HealthService } from '../../../../src/rpc/gen/grpc/health/v1/health.js';
-import { RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
-import type { GrpcServer } from '../../../../src/rpc/server/server.js';
-import { expectIdle } from '../../../harness/idle.js';
-import { ca } from '../../../harness/fixtures/certificates.js';
-import { until, untilTrue } from '../../../harness/until.js';
-import { FaultyProxy } from '../../../harness/network/faulty-proxy.js';
-import { scaled } from '../../../harness/slowdown.js';
-import { errorOf, startServer } from '../fixture.js';
+import { type Clock, systemClock } from '../../../../src/base/clock.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { TlsIdentity } from '../../../../src/rpc/auth/tls.ts';
+import { ChannelPool } from '../../../../src/rpc/client/channel-pool.ts';
+import { type Channel, GrpcChannel } from '../../../../src/rpc/client/channel.ts';
+import { SILENT_MS } from '../../../../src/rpc/client/keepalive.ts';
+import { HealthService } from '../../../../src/rpc/gen/grpc/health/v1/health.ts';
+import { RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import type { GrpcServer } from '../../../../src/rpc/server/server.ts';
+import { expectIdle } from '../../../harness/idle.ts';
+import { ca } from '../../../harness/fixtures/certificates.ts';
+import { until, untilTrue } from '../../../harness/until.ts';
+import { FaultyProxy } from '../../../harness/network/faulty-proxy.ts';
+import { scaled } from '../../../harness/slowdown.ts';
+import { errorOf, startServer } from '../fixture.ts';
 
 const EMPTY = { routing: undefined, routingDelta: undefined, sets: undefined, unconfirmed: undefined };
 

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { systemClock } from '../../../../src/base/clock.js';
-import { ChannelConnection } from '../../../../src/rpc/client/channel.js';
+import { systemClock } from '../../../../src/base/clock.ts';
+import { ChannelConnection } from '../../../../src/rpc/client/channel.ts';
 
 describe('Connection', () => {
   it('closes after its last call when retired, or immediately if it has no calls', () => {

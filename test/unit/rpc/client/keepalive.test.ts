@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { SilenceDetector, SILENT_MS } from '../../../../src/rpc/client/keepalive.js';
+import { SilenceDetector, SILENT_MS } from '../../../../src/rpc/client/keepalive.ts';
 
 describe('SilenceDetector', () => {
   it('reports a dead connection when consecutive short timeouts add up to SILENT_MS', () => {

@@ -1,13 +1,13 @@
 import { type experimental, Metadata, status } from '@grpc/grpc-js';
 import { expect } from 'chai';
-import { HostCache, HOSTS_MAX, type LookupResult } from '../../../../src/rpc/client/host-cache.js';
+import { HostCache, HOSTS_MAX, type LookupResult } from '../../../../src/rpc/client/host-cache.ts';
 import {
   CachingResolver,
   LOOKUP_PAUSE_MS,
   LOOKUP_WAIT_MS,
   RESOLVER_OPTION,
-} from '../../../../src/rpc/client/resolver.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+} from '../../../../src/rpc/client/resolver.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 const FAILURE = { ok: false, error: { code: status.UNAVAILABLE, details: '', metadata: new Metadata() } } as const;
 

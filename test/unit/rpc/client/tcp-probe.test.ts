@@ -1,9 +1,9 @@
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
 import { expect } from 'chai';
-import { processHosts } from '../../../../src/rpc/client/host-cache.js';
-import { acceptsConnection } from '../../../../src/rpc/client/tcp-probe.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { processHosts } from '../../../../src/rpc/client/host-cache.ts';
+import { acceptsConnection } from '../../../../src/rpc/client/tcp-probe.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 describe('acceptsConnection', () => {
   for (const host of ['127.0.0.1', 'localhost']) {

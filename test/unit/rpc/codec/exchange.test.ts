@@ -1,7 +1,7 @@
 import { deepStrictEqual } from 'node:assert';
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import { NO_VERSION, type Version } from '../../../../src/model/version.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { NO_VERSION, type Version } from '../../../../src/model/version.ts';
 import {
   decodeOpsFrame,
   decodeOpsReply,
@@ -10,12 +10,12 @@ import {
   exchangeCall,
   type OpsFrame,
   type OpsReply,
-} from '../../../../src/rpc/codec/exchange.js';
-import { versionToWire } from '../../../../src/rpc/codec/model.js';
-import { type Column, ColumnBuffer, TextColumnBuffer } from '../../../../src/rpc/codec/protobuf.js';
-import * as wire from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { OPS_PER_FRAME_MAX } from '../../../../src/rpc/limits.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
+} from '../../../../src/rpc/codec/exchange.ts';
+import { versionToWire } from '../../../../src/rpc/codec/model.ts';
+import { type Column, ColumnBuffer, TextColumnBuffer } from '../../../../src/rpc/codec/protobuf.ts';
+import * as wire from '../../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import { OPS_PER_FRAME_MAX } from '../../../../src/rpc/limits.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
 
 const MESSAGES = 3_000;
 const UINT32S = [0, 1, 0x7f, 0x80, 2 ** 14, 2 ** 31, 2 ** 32 - 1];

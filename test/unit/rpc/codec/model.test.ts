@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { type ErrorCode, SeqError } from '../../../../src/base/errors.js';
-import { parseAllocId, SEQ_MAX, toEpoch, toSectionId, toSeq, UID_MAX } from '../../../../src/model/ids.js';
-import type { RoutingTable } from '../../../../src/model/routing.js';
-import type { WindowRange } from '../../../../src/model/window.js';
+import { type ErrorCode, SeqError } from '../../../../src/base/errors.ts';
+import { parseAllocId, SEQ_MAX, toEpoch, toSectionId, toSeq, UID_MAX } from '../../../../src/model/ids.ts';
+import type { RoutingTable } from '../../../../src/model/routing.ts';
+import type { WindowRange } from '../../../../src/model/window.ts';
 import {
   callerFromWire,
   epochFromWire,
@@ -17,9 +17,9 @@ import {
   versionToWire,
   windowFromWire,
   windowToWire,
-} from '../../../../src/rpc/codec/model.js';
-import { RoutingTable as WireTable } from '../../../../src/rpc/gen/seqsvr/v1/common.js';
-import { WindowRun as WireWindow } from '../../../../src/rpc/gen/seqsvr/v1/store.js';
+} from '../../../../src/rpc/codec/model.ts';
+import { RoutingTable as WireTable } from '../../../../src/rpc/gen/seqsvr/v1/common.ts';
+import { WindowRun as WireWindow } from '../../../../src/rpc/gen/seqsvr/v1/store.ts';
 
 const geometry = { firstUid: 0n, lastUid: 99n, uidsPerSection: 10 };
 const table: RoutingTable = {

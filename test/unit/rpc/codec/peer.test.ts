@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import { deliverRequest } from '../../../../src/rpc/codec/peer.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { deliverRequest } from '../../../../src/rpc/codec/peer.ts';
 
 const frame = { $case: 'checkpoint', value: { appliedIndex: 7n, stateHash: 'ab' } } as const;
 

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import type { EntryType } from '../../../../src/raft/types.js';
-import { deliverRequest } from '../../../../src/rpc/codec/peer.js';
-import { encodeDeliverFrame, type FramedMessage, raftFromWire } from '../../../../src/rpc/codec/raft.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
+import type { EntryType } from '../../../../src/raft/types.ts';
+import { deliverRequest } from '../../../../src/rpc/codec/peer.ts';
+import { encodeDeliverFrame, type FramedMessage, raftFromWire } from '../../../../src/rpc/codec/raft.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
 
 const FRAMES = 500;
 /** Around each length that a varint can have. */

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import { deliverRequest, offerFromWire, offerToWire } from '../../../../src/rpc/codec/peer.js';
-import { type FramedMessage, raftFromWire, raftToWire } from '../../../../src/rpc/codec/raft.js';
-import type * as wire from '../../../../src/rpc/gen/seqsvr/v1/raft.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { deliverRequest, offerFromWire, offerToWire } from '../../../../src/rpc/codec/peer.ts';
+import { type FramedMessage, raftFromWire, raftToWire } from '../../../../src/rpc/codec/raft.ts';
+import type * as wire from '../../../../src/rpc/gen/seqsvr/v1/raft.ts';
 
 const envelope = { from: 1, to: 2, term: 9 };
 const text = (value: string): Uint8Array => new TextEncoder().encode(value);

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { withExactText, withRoutingTable } from '../../../../src/rpc/codec/seq-service.js';
-import type { RoutingTable } from '../../../../src/rpc/gen/seqsvr/v1/common.js';
-import { GetRouteResponse, ReserveManyRequest, RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
+import { withExactText, withRoutingTable } from '../../../../src/rpc/codec/seq-service.ts';
+import type { RoutingTable } from '../../../../src/rpc/gen/seqsvr/v1/common.ts';
+import { GetRouteResponse, ReserveManyRequest, RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.ts';
 
 describe('table codec', () => {
   const TABLE: RoutingTable = {

@@ -5,8 +5,8 @@ import {
   ALLOW_AGAIN_BELOW,
   FAULT_DECAY_PER_SECOND,
   FAULTS_MAX,
-} from '../../../../src/rpc/server/abuse-tracker.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+} from '../../../../src/rpc/server/abuse-tracker.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 describe('AbuseTracker', () => {
   const SECOND_MS = 1_000;

@@ -4,7 +4,7 @@ import {
   ADMISSION_DELAY_MAX_MS,
   ADMISSION_DELAY_TURNS_MAX,
   AdmissionQueue,
-} from '../../../../src/rpc/server/admission.js';
+} from '../../../../src/rpc/server/admission.ts';
 
 /** Returns the number of admissions after each turn of an event loop that accepts one connection per turn. */
 function countAdmissions({ backlog, turnMs, turnCount }: { backlog: number; turnMs: number; turnCount: number }) {

@@ -1,13 +1,13 @@
 import { Metadata, type ServerInterceptingCallInterface } from '@grpc/grpc-js';
 import { expect } from 'chai';
-import { RouteServiceService, SeqServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
+import { RouteServiceService, SeqServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.ts';
 import {
   CallLimiter,
   CALLS_PER_ADDRESS_MAX,
   CALLS_PER_CROWD_MAX,
   REQUEST_MAX_MS,
-} from '../../../../src/rpc/server/call-limiter.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+} from '../../../../src/rpc/server/call-limiter.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 type Listener = Parameters<ServerInterceptingCallInterface['start']>[0];
 

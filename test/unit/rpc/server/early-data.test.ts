@@ -2,14 +2,14 @@ import { once } from 'node:events';
 import { createServer } from 'node:http2';
 import { connect, type Socket } from 'node:net';
 import { expect } from 'chai';
-import { Authenticator } from '../../../../src/rpc/auth/authenticator.js';
-import { TlsIdentity } from '../../../../src/rpc/auth/tls.js';
-import { Listener, type PortOptions } from '../../../../src/rpc/server/listener.js';
-import { awaitPreface } from '../../../../src/rpc/server/preface.js';
-import { ca, leaf } from '../../../harness/fixtures/certificates.js';
-import { frame, PREFACE, TYPES } from '../../../harness/network/raw-http2.js';
-import { nextTurn, untilTrue } from '../../../harness/until.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { Authenticator } from '../../../../src/rpc/auth/authenticator.ts';
+import { TlsIdentity } from '../../../../src/rpc/auth/tls.ts';
+import { Listener, type PortOptions } from '../../../../src/rpc/server/listener.ts';
+import { awaitPreface } from '../../../../src/rpc/server/preface.ts';
+import { ca, leaf } from '../../../harness/fixtures/certificates.ts';
+import { frame, PREFACE, TYPES } from '../../../harness/network/raw-http2.ts';
+import { nextTurn, untilTrue } from '../../../harness/until.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 /** More unanswered frames than nghttp2 tolerates. */
 const FLOOD_FRAMES = 2_000;

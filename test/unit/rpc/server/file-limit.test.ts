@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { FileLimit } from '../../../../src/rpc/server/file-limit.js';
+import { FileLimit } from '../../../../src/rpc/server/file-limit.ts';
 
 const CROWD = 12_288;
 

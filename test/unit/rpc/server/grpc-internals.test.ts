@@ -2,8 +2,8 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Server, type ServerOptions } from '@grpc/grpc-js';
 import { expect } from 'chai';
-import { probeInternals, GRPC_TESTED, hasInternals } from '../../../../src/rpc/server/grpc-internals.js';
-import { projectRoot } from '../../../harness/project-root.js';
+import { probeInternals, GRPC_TESTED, hasInternals } from '../../../../src/rpc/server/grpc-internals.ts';
+import { projectRoot } from '../../../harness/project-root.ts';
 
 /** A grpc-js that is not the tested one in one thing: `change` makes it so, in a server that was just made. */
 const changed = (change: (server: Record<string, unknown>) => void) => (options: ServerOptions) => {

@@ -1,16 +1,16 @@
 import { EventEmitter } from 'node:events';
 import { constants, type Http2Server, type ServerHttp2Session } from 'node:http2';
 import { expect } from 'chai';
-import { FairQueue } from '../../../../src/base/scheduler.js';
-import { LONG_POLL_PATHS } from '../../../../src/rpc/server/call-limiter.js';
+import { FairQueue } from '../../../../src/base/scheduler.ts';
+import { LONG_POLL_PATHS } from '../../../../src/rpc/server/call-limiter.ts';
 import {
   ADDED_CALLS_MAX,
   ADDED_CALLS_REVIEW_MS,
   CALLS_PER_CONNECTION_MAX,
   limitConcurrentCalls,
-} from '../../../../src/rpc/server/http2-layer.js';
-import { CALLS_TURN_MS, CALLS_WAITING_MAX, guardStreams } from '../../../../src/rpc/server/http2-layer.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+} from '../../../../src/rpc/server/http2-layer.ts';
+import { CALLS_TURN_MS, CALLS_WAITING_MAX, guardStreams } from '../../../../src/rpc/server/http2-layer.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 /** As Node tells of a call. */
 class FakeCall extends EventEmitter {

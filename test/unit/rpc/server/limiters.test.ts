@@ -4,29 +4,29 @@ import { connect, type Socket } from 'node:net';
 import type { Readable } from 'node:stream';
 import { gzipSync } from 'node:zlib';
 import { expect } from 'chai';
-import { systemClock } from '../../../../src/base/clock.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import { GrpcChannel } from '../../../../src/rpc/client/channel.js';
-import { type GetRouteRequest, RouteServiceService, SeqServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { FAULT_DECAY_PER_SECOND, FAULTS_MAX } from '../../../../src/rpc/server/abuse-tracker.js';
-import { CALLS_PER_ADDRESS_MAX, REQUEST_MAX_MS, UNFINISHED_MAX } from '../../../../src/rpc/server/call-limiter.js';
-import { EXPIRY_CHECK_EVERY_MS, MAX_CONNECTION_AGE_MS } from '../../../../src/rpc/server/connection-age.js';
-import { PACED_CONNECTION_MS, PACED_OFFENCE_MS } from '../../../../src/rpc/server/listener.js';
-import { PREFACE_TIMEOUT_MS } from '../../../../src/rpc/server/preface.js';
+import { systemClock } from '../../../../src/base/clock.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { GrpcChannel } from '../../../../src/rpc/client/channel.ts';
+import { type GetRouteRequest, RouteServiceService, SeqServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import { FAULT_DECAY_PER_SECOND, FAULTS_MAX } from '../../../../src/rpc/server/abuse-tracker.ts';
+import { CALLS_PER_ADDRESS_MAX, REQUEST_MAX_MS, UNFINISHED_MAX } from '../../../../src/rpc/server/call-limiter.ts';
+import { EXPIRY_CHECK_EVERY_MS, MAX_CONNECTION_AGE_MS } from '../../../../src/rpc/server/connection-age.ts';
+import { PACED_CONNECTION_MS, PACED_OFFENCE_MS } from '../../../../src/rpc/server/listener.ts';
+import { PREFACE_TIMEOUT_MS } from '../../../../src/rpc/server/preface.ts';
 import {
   ADDED_CALLS_REVIEW_MS,
   CALLS_PER_CONNECTION_MAX,
   CONTROL_FRAMES_PER_TURN_MAX,
   HEADER_FIELDS_MAX,
-} from '../../../../src/rpc/server/http2-layer.js';
+} from '../../../../src/rpc/server/http2-layer.ts';
 import {
   FULL_CONNECTIONS_PER_ADDRESS_MAX,
   HEADERS_MAX_BYTES,
   REDUCED_CALLS_MAX,
-} from '../../../../src/rpc/server/http2-layer.js';
-import { RECEIVE_BUDGET_BYTES } from '../../../../src/rpc/message-reader.js';
-import { GrpcServer, type ServeOptions } from '../../../../src/rpc/server/server.js';
-import { Handlers } from '../../../../src/rpc/server/service.js';
+} from '../../../../src/rpc/server/http2-layer.ts';
+import { RECEIVE_BUDGET_BYTES } from '../../../../src/rpc/message-reader.ts';
+import { GrpcServer, type ServeOptions } from '../../../../src/rpc/server/server.ts';
+import { Handlers } from '../../../../src/rpc/server/service.ts';
 import {
   callHeaders,
   FLAGS,
@@ -34,9 +34,9 @@ import {
   headerFrames,
   PREFACE as PREFACE_BYTES,
   TYPES,
-} from '../../../harness/network/raw-http2.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
-import { untilTrue } from '../../../harness/until.js';
+} from '../../../harness/network/raw-http2.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
+import { untilTrue } from '../../../harness/until.ts';
 
 const PREFACE = 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n';
 const RESOURCE_EXHAUSTED = '8';

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { DURATION_BUCKETS } from '../../../../src/base/histogram.js';
-import { MethodStats } from '../../../../src/rpc/server/method-stats.js';
+import { DURATION_BUCKETS } from '../../../../src/base/histogram.ts';
+import { MethodStats } from '../../../../src/rpc/server/method-stats.ts';
 
 describe('MethodStats', () => {
   const make = (requestStream = false, responseStream = false): MethodStats =>

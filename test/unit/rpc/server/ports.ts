@@ -1,17 +1,17 @@
 import { connect as connectHttp2 } from 'node:http2';
 import type { Socket } from 'node:net';
 import { expect } from 'chai';
-import { RedisGateway } from '../../../../src/gateway/redis/server.js';
-import { HttpGateway } from '../../../../src/gateway/http/server.js';
-import type { Role } from '../../../../src/rpc/auth/access.js';
-import { type FrameStream, peerMethods, peerServiceOf } from '../../../../src/rpc/codec/peer.js';
-import { RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
-import type { PortOptions } from '../../../../src/rpc/server/listener.js';
-import { GrpcServer, type ServerSecurity } from '../../../../src/rpc/server/server.js';
-import { Handlers } from '../../../../src/rpc/server/service.js';
-import { AdminServer } from '../../../../src/telemetry/admin-server.js';
-import { fakeBackend } from '../../../harness/fixtures/backend.js';
-import { debugParts } from '../../telemetry/debug-fixture.js';
+import { RedisGateway } from '../../../../src/gateway/redis/server.ts';
+import { HttpGateway } from '../../../../src/gateway/http/server.ts';
+import type { Role } from '../../../../src/rpc/auth/access.ts';
+import { type FrameStream, peerMethods, peerServiceOf } from '../../../../src/rpc/codec/peer.ts';
+import { RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import type { PortOptions } from '../../../../src/rpc/server/listener.ts';
+import { GrpcServer, type ServerSecurity } from '../../../../src/rpc/server/server.ts';
+import { Handlers } from '../../../../src/rpc/server/service.ts';
+import { AdminServer } from '../../../../src/telemetry/admin-server.ts';
+import { fakeBackend } from '../../../harness/fixtures/backend.ts';
+import { debugParts } from '../../telemetry/debug-fixture.ts';
 
 export type Options = PortOptions & { readonly security?: ServerSecurity | undefined };
 

@@ -1,20 +1,20 @@
 import { once } from 'node:events';
 import { type ClientHttp2Stream, connect } from 'node:http2';
 import { expect } from 'chai';
-import { systemClock } from '../../../../src/base/clock.js';
-import { type Channel, GrpcChannel } from '../../../../src/rpc/client/channel.js';
+import { systemClock } from '../../../../src/base/clock.ts';
+import { type Channel, GrpcChannel } from '../../../../src/rpc/client/channel.ts';
 import {
   HealthCheckResponse_ServingStatus as Serving,
   HealthService,
-} from '../../../../src/rpc/gen/grpc/health/v1/health.js';
-import { RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { GrpcHealth, type HealthSource } from '../../../../src/rpc/server/health.js';
-import { GrpcServer } from '../../../../src/rpc/server/server.js';
-import { quietGrpc } from '../../../../src/rpc/transport.js';
-import { Handlers } from '../../../../src/rpc/server/service.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
-import { nextTurn, pause, untilTrue } from '../../../harness/until.js';
-import { type Answer, errorOf, startServer } from '../fixture.js';
+} from '../../../../src/rpc/gen/grpc/health/v1/health.ts';
+import { RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import { GrpcHealth, type HealthSource } from '../../../../src/rpc/server/health.ts';
+import { GrpcServer } from '../../../../src/rpc/server/server.ts';
+import { quietGrpc } from '../../../../src/rpc/transport.ts';
+import { Handlers } from '../../../../src/rpc/server/service.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
+import { nextTurn, pause, untilTrue } from '../../../harness/until.ts';
+import { type Answer, errorOf, startServer } from '../fixture.ts';
 
 const toEnd: (() => unknown)[] = [];
 /** Whatever a test opened ends with it, also when it fails: an open socket would keep the process. */

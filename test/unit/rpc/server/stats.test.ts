@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { MethodStats } from '../../../../src/rpc/server/method-stats.js';
-import { NO_SERVER_STATS, sumServerStats } from '../../../../src/rpc/server/server.js';
+import { MethodStats } from '../../../../src/rpc/server/method-stats.ts';
+import { NO_SERVER_STATS, sumServerStats } from '../../../../src/rpc/server/server.ts';
 
 describe('sumServerStats', () => {
   const figures = (unit: number) => ({

@@ -1,12 +1,12 @@
 import { once } from 'node:events';
 import { type ClientHttp2Session, type ClientHttp2Stream, connect, constants } from 'node:http2';
 import { expect } from 'chai';
-import { GetRouteRequest, GetRouteResponse, RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { GrpcServer } from '../../../../src/rpc/server/server.js';
-import { type CallContext, Handlers } from '../../../../src/rpc/server/service.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
-import { untilTrue } from '../../../harness/until.js';
-import type { Answer } from '../fixture.js';
+import { GetRouteRequest, GetRouteResponse, RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import { GrpcServer } from '../../../../src/rpc/server/server.ts';
+import { type CallContext, Handlers } from '../../../../src/rpc/server/service.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
+import { untilTrue } from '../../../harness/until.ts';
+import type { Answer } from '../fixture.ts';
 
 const REQUEST_BYTES_MAX = 1_000;
 const UNIMPLEMENTED = '12';

@@ -3,19 +3,19 @@ import { type ClientHttp2Session, type ClientHttp2Stream, connect, constants } f
 import { connect as dial } from 'node:net';
 import { type Metadata, status } from '@grpc/grpc-js';
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
+import { SeqError } from '../../../../src/base/errors.ts';
 import {
   type GetRouteRequest,
   type GetRouteResponse,
   RouteServiceService,
-} from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { GrpcServer } from '../../../../src/rpc/server/server.js';
-import { type HandlerCall, Handlers } from '../../../../src/rpc/server/service.js';
-import { DISCARD_MAX_BYTES, DISCARD_MAX_MS } from '../../../../src/rpc/server/call-limiter.js';
-import { callHeaders, FLAGS, frame, PREFACE, TYPES } from '../../../harness/network/raw-http2.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
-import { untilTrue } from '../../../harness/until.js';
-import type { Answer } from '../fixture.js';
+} from '../../../../src/rpc/gen/seqsvr/v1/seq.ts';
+import { GrpcServer } from '../../../../src/rpc/server/server.ts';
+import { type HandlerCall, Handlers } from '../../../../src/rpc/server/service.ts';
+import { DISCARD_MAX_BYTES, DISCARD_MAX_MS } from '../../../../src/rpc/server/call-limiter.ts';
+import { callHeaders, FLAGS, frame, PREFACE, TYPES } from '../../../harness/network/raw-http2.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
+import { untilTrue } from '../../../harness/until.ts';
+import type { Answer } from '../fixture.ts';
 
 const EMPTY: GetRouteResponse = {
   routing: undefined,

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import { type AdminParts, storeAdminService } from '../../../../src/store/api/admin-service.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { type AdminParts, storeAdminService } from '../../../../src/store/api/admin-service.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 describe('storeAdminService', () => {
   /** Requests a removal that does not end until the test makes it fail. */

@@ -1,11 +1,11 @@
 import { expect } from 'chai';
-import { systemClock as clock } from '../../../../src/base/clock.js';
-import { GrpcChannel } from '../../../../src/rpc/client/channel.js';
-import { AdminServiceService as Admin } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
-import { StoreServiceService as Store } from '../../../../src/rpc/gen/seqsvr/v1/store.js';
-import { QuarantineServer } from '../../../../src/store/api/quarantine-server.js';
-import { CLUSTER_ID, run } from '../../../harness/fixtures/store.js';
-import { errorOf } from '../storage/disk.js';
+import { systemClock as clock } from '../../../../src/base/clock.ts';
+import { GrpcChannel } from '../../../../src/rpc/client/channel.ts';
+import { AdminServiceService as Admin } from '../../../../src/rpc/gen/seqsvr/v1/admin.ts';
+import { StoreServiceService as Store } from '../../../../src/rpc/gen/seqsvr/v1/store.ts';
+import { QuarantineServer } from '../../../../src/store/api/quarantine-server.ts';
+import { CLUSTER_ID, run } from '../../../harness/fixtures/store.ts';
+import { errorOf } from '../storage/disk.ts';
 
 const CALL = { timeoutMs: 30_000 };
 const IDENTITY = { clusterId: CLUSTER_ID, nodeId: 1, nodeUuid: 'e'.repeat(32) };

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import type { AllocId, Epoch } from '../../../../src/model/ids.js';
-import { RoutingIndex, type RoutingTable } from '../../../../src/model/routing.js';
-import { RouteHistory, STEPS_MAX } from '../../../../src/store/api/route-history.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
+import type { AllocId, Epoch } from '../../../../src/model/ids.ts';
+import { RoutingIndex, type RoutingTable } from '../../../../src/model/routing.ts';
+import { RouteHistory, STEPS_MAX } from '../../../../src/store/api/route-history.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
 
 const SECTIONS = 30;
 const IDS = ['a', 'b', 'c'] as AllocId[];

@@ -1,10 +1,10 @@
 import { EventEmitter } from 'node:events';
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import { NO_VERSION, type Version } from '../../../../src/model/version.js';
-import type { Assignment, WatchResponse } from '../../../../src/rpc/gen/seqsvr/v1/store.js';
-import { TableWatchers, type TableStream } from '../../../../src/store/api/watchers.js';
-import { run } from '../../../harness/fixtures/store.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { NO_VERSION, type Version } from '../../../../src/model/version.ts';
+import type { Assignment, WatchResponse } from '../../../../src/rpc/gen/seqsvr/v1/store.ts';
+import { TableWatchers, type TableStream } from '../../../../src/store/api/watchers.ts';
+import { run } from '../../../harness/fixtures/store.ts';
 
 /** The stream of one AllocSvr, which reads when the test says so. */
 class FakeStream extends EventEmitter implements TableStream {

@@ -1,17 +1,17 @@
 import { expect } from 'chai';
-import { systemClock } from '../../../../src/base/clock.js';
-import { type Seq, toEpoch, toSectionId } from '../../../../src/model/ids.js';
-import { diffWindows, type WindowRange } from '../../../../src/model/window.js';
-import type * as wire from '../../../../src/rpc/gen/seqsvr/v1/store.js';
-import { SECTIONS_PER_WINDOW_BLOCK } from '../../../../src/rpc/limits.js';
-import { assignmentOf, WINDOWS_PER_PAGE } from '../../../../src/store/api/store-service.js';
-import { AssignmentCache } from '../../../../src/store/client/assignment-cache.js';
-import { assignmentFromWire } from '../../../../src/store/client/types.js';
-import type { Assignment } from '../../../../src/store/client/types.js';
-import type { Caller } from '../../../../src/store/state/command.js';
-import { Replica } from '../../../../src/store/state/replica.js';
-import { ScaledSet } from '../../../harness/fixtures/full-set.js';
-import { run } from '../../../harness/fixtures/store.js';
+import { systemClock } from '../../../../src/base/clock.ts';
+import { type Seq, toEpoch, toSectionId } from '../../../../src/model/ids.ts';
+import { diffWindows, type WindowRange } from '../../../../src/model/window.ts';
+import type * as wire from '../../../../src/rpc/gen/seqsvr/v1/store.ts';
+import { SECTIONS_PER_WINDOW_BLOCK } from '../../../../src/rpc/limits.ts';
+import { assignmentOf, WINDOWS_PER_PAGE } from '../../../../src/store/api/store-service.ts';
+import { AssignmentCache } from '../../../../src/store/client/assignment-cache.ts';
+import { assignmentFromWire } from '../../../../src/store/client/types.ts';
+import type { Assignment } from '../../../../src/store/client/types.ts';
+import type { Caller } from '../../../../src/store/state/command.ts';
+import { Replica } from '../../../../src/store/state/replica.ts';
+import { ScaledSet } from '../../../harness/fixtures/full-set.ts';
+import { run } from '../../../harness/fixtures/store.ts';
 
 const SECTION_COUNT = 5_000;
 

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { LeaderFinder } from '../../../../src/store/client/retry.js';
+import { LeaderFinder } from '../../../../src/store/client/retry.ts';
 
 describe('LeaderFinder', () => {
   const finder = (start = 0) => new LeaderFinder({ endpoints: ['a:1', 'b:1', 'c:1'], start });

@@ -1,16 +1,16 @@
 import { createServer, type Server, type Socket } from 'node:net';
 import { expect } from 'chai';
-import { systemClock as clock } from '../../../../src/base/clock.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import { systemRandom } from '../../../../src/base/random.js';
-import type { AllocId, Epoch, Incarnation, SectionId, Seq } from '../../../../src/model/ids.js';
-import type { GrpcServer } from '../../../../src/rpc/server/server.js';
-import { type Assignment, StoreClient } from '../../../../src/store/client/client.js';
-import { FakeStore } from '../../../harness/fixtures/fake-store.js';
-import { serveStore } from '../../alloc/store-over-wire.js';
-import { expectIdle } from '../../../harness/idle.js';
-import { untilTrue } from '../../../harness/until.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { systemClock as clock } from '../../../../src/base/clock.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { systemRandom } from '../../../../src/base/random.ts';
+import type { AllocId, Epoch, Incarnation, SectionId, Seq } from '../../../../src/model/ids.ts';
+import type { GrpcServer } from '../../../../src/rpc/server/server.ts';
+import { type Assignment, StoreClient } from '../../../../src/store/client/client.ts';
+import { FakeStore } from '../../../harness/fixtures/fake-store.ts';
+import { serveStore } from '../../alloc/store-over-wire.ts';
+import { expectIdle } from '../../../harness/idle.ts';
+import { untilTrue } from '../../../harness/until.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 const ME = { allocId: 'a' as AllocId, incarnation: 'ab'.repeat(16) as Incarnation };
 const REGISTER = { ...ME, address: 'a:1', zone: '', clusterId: '' };

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import { CallBudget, isRetryable, type StoreCall } from '../../../../src/store/client/retry.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { CallBudget, isRetryable, type StoreCall } from '../../../../src/store/client/retry.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 describe('CallBudget', () => {
   let clock: VirtualClock;

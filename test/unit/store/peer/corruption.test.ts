@@ -4,16 +4,16 @@ import { connect } from 'node:net';
 import { inspect } from 'node:util';
 import { crc32 } from 'node:zlib';
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import type { Message } from '../../../../src/raft/message.js';
-import { deliverRequest, offerToWire, type peerMethods, snapshotRequest } from '../../../../src/rpc/codec/peer.js';
-import { raftFromWire } from '../../../../src/rpc/codec/raft.js';
-import { Lane } from '../../../../src/rpc/gen/seqsvr/v1/raft.js';
-import { Handlers } from '../../../../src/rpc/server/service.js';
-import { PeerTransport } from '../../../../src/store/peer/transport.js';
-import { needAddress } from '../../../harness/platform.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import type { Message } from '../../../../src/raft/message.ts';
+import { deliverRequest, offerToWire, type peerMethods, snapshotRequest } from '../../../../src/rpc/codec/peer.ts';
+import { raftFromWire } from '../../../../src/rpc/codec/raft.ts';
+import { Lane } from '../../../../src/rpc/gen/seqsvr/v1/raft.ts';
+import { Handlers } from '../../../../src/rpc/server/service.ts';
+import { PeerTransport } from '../../../../src/store/peer/transport.ts';
+import { needAddress } from '../../../harness/platform.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 import {
   append,
   bytesOf,
@@ -25,7 +25,7 @@ import {
   PeerFixture,
   snapshotOf,
   uuidOf,
-} from '../../../harness/fixtures/peer.js';
+} from '../../../harness/fixtures/peer.ts';
 
 const ROUNDS = 5_000;
 

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import type { PeerInfo } from '../../../../src/rpc/auth/authenticator.js';
-import { type Hello, Lane } from '../../../../src/rpc/gen/seqsvr/v1/raft.js';
-import { Handshake, type PeerMember, type PeerDecision } from '../../../../src/store/peer/handshake.js';
+import type { PeerInfo } from '../../../../src/rpc/auth/authenticator.ts';
+import { type Hello, Lane } from '../../../../src/rpc/gen/seqsvr/v1/raft.ts';
+import { Handshake, type PeerMember, type PeerDecision } from '../../../../src/store/peer/handshake.ts';
 
 const CLUSTER_ID = 'c'.repeat(32);
 const OWN_UUID = '1'.repeat(32);

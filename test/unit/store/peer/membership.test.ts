@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { expect } from 'chai';
-import { deliverResponse } from '../../../../src/rpc/codec/peer.js';
-import { Lane } from '../../../../src/rpc/gen/seqsvr/v1/raft.js';
+import { deliverResponse } from '../../../../src/rpc/codec/peer.ts';
+import { Lane } from '../../../../src/rpc/gen/seqsvr/v1/raft.ts';
 import {
   append,
   heartbeat,
@@ -10,8 +10,8 @@ import {
   type Peer,
   PeerFixture,
   uuidOf,
-} from '../../../harness/fixtures/peer.js';
-import { untilTrue } from '../../../harness/until.js';
+} from '../../../harness/fixtures/peer.ts';
+import { untilTrue } from '../../../harness/until.ts';
 
 describe('PeerTransport, membership changes', () => {
   const fixture = new PeerFixture();

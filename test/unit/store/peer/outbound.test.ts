@@ -1,12 +1,12 @@
 import { EventEmitter } from 'node:events';
 import { expect } from 'chai';
-import { deliverResponse } from '../../../../src/rpc/codec/peer.js';
-import type { Transport } from '../../../../src/rpc/transport.js';
-import { OutboundStream } from '../../../../src/store/peer/outbound.js';
-import { PeerStats } from '../../../../src/store/peer/stats.js';
-import { helloOf } from '../../../harness/fixtures/peer.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { deliverResponse } from '../../../../src/rpc/codec/peer.ts';
+import type { Transport } from '../../../../src/rpc/transport.ts';
+import { OutboundStream } from '../../../../src/store/peer/outbound.ts';
+import { PeerStats } from '../../../../src/store/peer/stats.ts';
+import { helloOf } from '../../../harness/fixtures/peer.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 const ignore = (): void => undefined;
 

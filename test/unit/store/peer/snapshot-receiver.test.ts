@@ -1,11 +1,11 @@
 import { createHash } from 'node:crypto';
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import type { MessageOf } from '../../../../src/raft/message.js';
-import type { Offer } from '../../../../src/rpc/codec/peer.js';
-import { type ReceiveProgress, SnapshotReceiver } from '../../../../src/store/peer/snapshot-receiver.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
-import { bytesOf, snapshotOf } from '../../../harness/fixtures/peer.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import type { MessageOf } from '../../../../src/raft/message.ts';
+import type { Offer } from '../../../../src/rpc/codec/peer.ts';
+import { type ReceiveProgress, SnapshotReceiver } from '../../../../src/store/peer/snapshot-receiver.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
+import { bytesOf, snapshotOf } from '../../../harness/fixtures/peer.ts';
 
 const DATA = Buffer.from(bytesOf(1_000));
 const offerOf = (change: Partial<Offer> = {}, data: Uint8Array = DATA): Offer => ({

@@ -1,18 +1,18 @@
 import { createHash } from 'node:crypto';
 import { EventEmitter, once } from 'node:events';
 import { expect } from 'chai';
-import type { MessageOf } from '../../../../src/raft/message.js';
-import { type Offer, offerToWire, snapshotRequest, snapshotResponse } from '../../../../src/rpc/codec/peer.js';
-import { Lane, type SnapshotResponse } from '../../../../src/rpc/gen/seqsvr/v1/raft.js';
-import type { Transport } from '../../../../src/rpc/transport.js';
-import { CHUNK_BYTES_MAX } from '../../../../src/store/peer/snapshot-receiver.js';
-import { SnapshotSender } from '../../../../src/store/peer/snapshot-sender.js';
-import { expectIdle } from '../../../harness/idle.js';
-import { bytesOf, helloOf, type Peer, PeerFixture, snapshotOf, uuidOf } from '../../../harness/fixtures/peer.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
-import { untilTrue } from '../../../harness/until.js';
-import { FaultyProxy } from '../../../harness/network/faulty-proxy.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import type { MessageOf } from '../../../../src/raft/message.ts';
+import { type Offer, offerToWire, snapshotRequest, snapshotResponse } from '../../../../src/rpc/codec/peer.ts';
+import { Lane, type SnapshotResponse } from '../../../../src/rpc/gen/seqsvr/v1/raft.ts';
+import type { Transport } from '../../../../src/rpc/transport.ts';
+import { CHUNK_BYTES_MAX } from '../../../../src/store/peer/snapshot-receiver.ts';
+import { SnapshotSender } from '../../../../src/store/peer/snapshot-sender.ts';
+import { expectIdle } from '../../../harness/idle.ts';
+import { bytesOf, helloOf, type Peer, PeerFixture, snapshotOf, uuidOf } from '../../../harness/fixtures/peer.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
+import { untilTrue } from '../../../harness/until.ts';
+import { FaultyProxy } from '../../../harness/network/faulty-proxy.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 /** Five chunks, the last one short. */
 const DATA = bytesOf(4 * CHUNK_BYTES_MAX + 12_345);

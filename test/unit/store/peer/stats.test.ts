@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { Lane } from '../../../../src/rpc/gen/seqsvr/v1/raft.js';
-import type { StoreEvent } from '../../../../src/store/events.js';
-import { PeerStats } from '../../../../src/store/peer/stats.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { Lane } from '../../../../src/rpc/gen/seqsvr/v1/raft.ts';
+import type { StoreEvent } from '../../../../src/store/events.ts';
+import { PeerStats } from '../../../../src/store/peer/stats.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 describe('PeerStats', () => {
   it('emits the first event immediately, then one per minute with a count, and keeps totals', () => {

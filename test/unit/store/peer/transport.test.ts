@@ -1,12 +1,12 @@
 import { once } from 'node:events';
 import { connect } from 'node:http2';
 import { expect } from 'chai';
-import type { Message } from '../../../../src/raft/message.js';
-import { deliverRequest, deliverResponse, peerMethods } from '../../../../src/rpc/codec/peer.js';
-import { raftToWire } from '../../../../src/rpc/codec/raft.js';
-import { type Hello, Lane } from '../../../../src/rpc/gen/seqsvr/v1/raft.js';
-import { PREFIX_BYTES, writeMessage } from '../../../../src/rpc/message-reader.js';
-import { expectIdle } from '../../../harness/idle.js';
+import type { Message } from '../../../../src/raft/message.ts';
+import { deliverRequest, deliverResponse, peerMethods } from '../../../../src/rpc/codec/peer.ts';
+import { raftToWire } from '../../../../src/rpc/codec/raft.ts';
+import { type Hello, Lane } from '../../../../src/rpc/gen/seqsvr/v1/raft.ts';
+import { PREFIX_BYTES, writeMessage } from '../../../../src/rpc/message-reader.ts';
+import { expectIdle } from '../../../harness/idle.ts';
 import {
   append,
   CLUSTER_ID,
@@ -17,9 +17,9 @@ import {
   nameOf,
   PeerFixture,
   uuidOf,
-} from '../../../harness/fixtures/peer.js';
-import { untilTrue } from '../../../harness/until.js';
-import { FaultyProxy } from '../../../harness/network/faulty-proxy.js';
+} from '../../../harness/fixtures/peer.ts';
+import { untilTrue } from '../../../harness/until.ts';
+import { FaultyProxy } from '../../../harness/network/faulty-proxy.ts';
 
 describe('peer transport', () => {
   const fixture = new PeerFixture();

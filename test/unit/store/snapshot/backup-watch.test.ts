@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { atOnce } from '../../../../src/base/slices.js';
-import type { Ceilings } from '../../../../src/model/ceilings.js';
+import { atOnce } from '../../../../src/base/slices.ts';
+import type { Ceilings } from '../../../../src/model/ceilings.ts';
 import {
   BackupWatch,
   type CeilingsAt,
@@ -8,8 +8,8 @@ import {
   LEAP_MAX,
   SCHEDULE_SILENT_MS,
   SENT_MAX,
-} from '../../../../src/store/snapshot/backup-watch.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
+} from '../../../../src/store/snapshot/backup-watch.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
 
 /** One section is far ahead, and the other has this shared ceiling, or this one for a single key. */
 function at(index: number, maxSeq: bigint, own?: bigint): CeilingsAt {

@@ -1,16 +1,16 @@
 import { expect } from 'chai';
-import { Preallocator } from '../../../../src/alloc/counters/preallocator.js';
-import type { Seq } from '../../../../src/model/ids.js';
-import { RAISE_AHEAD_MAX } from '../../../../src/model/window.js';
+import { Preallocator } from '../../../../src/alloc/counters/preallocator.ts';
+import type { Seq } from '../../../../src/model/ids.ts';
+import { RAISE_AHEAD_MAX } from '../../../../src/model/window.ts';
 import {
   type BumpInput,
   recoverState,
   recoveryBump,
   safeBump,
   trafficOf,
-} from '../../../../src/store/snapshot/restart-state.js';
-import { generationAfter } from '../../../../src/store/state/lift.js';
-import { GENERATION, INIT, MEMBER, raiseOf, run, TestReplica } from '../../../harness/fixtures/store.js';
+} from '../../../../src/store/snapshot/restart-state.ts';
+import { generationAfter } from '../../../../src/store/state/lift.ts';
+import { GENERATION, INIT, MEMBER, raiseOf, run, TestReplica } from '../../../harness/fixtures/store.ts';
 
 const HOUR_MS = 3_600_000;
 const FOUNDED_S = 1_700_000_000;

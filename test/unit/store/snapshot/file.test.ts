@@ -1,14 +1,14 @@
 import { createHash } from 'node:crypto';
 import { readdirSync, readFileSync, truncateSync, writeFileSync } from 'node:fs';
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import { systemRandom } from '../../../../src/base/random.js';
-import { NEWEST_LEVEL, UnknownLevelError } from '../../../../src/model/cluster-level.js';
-import { countsOf, readSnapshotFile, SnapshotWriter, stateOf } from '../../../../src/store/snapshot/file.js';
-import { SnapshotCorruptionError } from '../../../../src/store/storage/errors.js';
-import { dump } from '../../../harness/fixtures/store.js';
-import { TestFolder } from '../storage/disk.js';
-import { titleOf, usedCluster, writeSnapshot } from './fixture.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { systemRandom } from '../../../../src/base/random.ts';
+import { NEWEST_LEVEL, UnknownLevelError } from '../../../../src/model/cluster-level.ts';
+import { countsOf, readSnapshotFile, SnapshotWriter, stateOf } from '../../../../src/store/snapshot/file.ts';
+import { SnapshotCorruptionError } from '../../../../src/store/storage/errors.ts';
+import { dump } from '../../../harness/fixtures/store.ts';
+import { TestFolder } from '../storage/disk.ts';
+import { titleOf, usedCluster, writeSnapshot } from './fixture.ts';
 
 const BY = { writtenBy: 'test', random: systemRandom };
 

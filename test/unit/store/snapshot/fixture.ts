@@ -1,8 +1,8 @@
 import { createHash } from 'node:crypto';
-import { systemRandom } from '../../../../src/base/random.js';
-import { SnapshotWriter } from '../../../../src/store/snapshot/file.js';
-import type { SnapshotHeader, SnapshotMetadata } from '../../../../src/store/snapshot/metadata.js';
-import { CLUSTER_ID, raiseOf, run, TestReplica } from '../../../harness/fixtures/store.js';
+import { systemRandom } from '../../../../src/base/random.ts';
+import { SnapshotWriter } from '../../../../src/store/snapshot/file.ts';
+import type { SnapshotHeader, SnapshotMetadata } from '../../../../src/store/snapshot/metadata.ts';
+import { CLUSTER_ID, raiseOf, run, TestReplica } from '../../../harness/fixtures/store.ts';
 
 export const TAKEN_AT_MS = 1_760_000_000_000;
 export const A = run('a1');

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { atOnce } from '../../../../src/base/slices.js';
-import { toSeq } from '../../../../src/model/ids.js';
-import { GrowthMeter, SAMPLE_EVERY_MS } from '../../../../src/store/snapshot/growth.js';
-import { NO_IMPORTS } from '../../../../src/store/state/imports.js';
+import { atOnce } from '../../../../src/base/slices.ts';
+import { toSeq } from '../../../../src/model/ids.ts';
+import { GrowthMeter, SAMPLE_EVERY_MS } from '../../../../src/store/snapshot/growth.ts';
+import { NO_IMPORTS } from '../../../../src/store/state/imports.ts';
 
 describe('GrowthMeter', () => {
   const sections = (...maxSeqs: number[]) => [

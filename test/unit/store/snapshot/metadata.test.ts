@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { decodeHeader, metadataFromWire, metadataToWire } from '../../../../src/store/snapshot/metadata.js';
-import { titleOf, usedCluster } from './fixture.js';
+import { decodeHeader, metadataFromWire, metadataToWire } from '../../../../src/store/snapshot/metadata.ts';
+import { titleOf, usedCluster } from './fixture.ts';
 
 describe('snapshot metadata', () => {
   const { data: _, ...metadata } = titleOf(usedCluster(), { growth: { maxSeqPerSecond: 7, observedMs: 60_000 } });

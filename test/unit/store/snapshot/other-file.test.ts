@@ -2,8 +2,8 @@ import { mkdtempSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { messageOf } from '../../../../src/base/errors.js';
-import { readSnapshotFile } from '../../../../src/store/snapshot/file.js';
+import { messageOf } from '../../../../src/base/errors.ts';
+import { readSnapshotFile } from '../../../../src/store/snapshot/file.ts';
 
 describe('a large file that is no snapshot', () => {
   it('is refused without being loaded', async () => {

@@ -1,13 +1,13 @@
 import { readFile, writeFile } from 'node:fs/promises';
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import { reidentify } from '../../../../src/store/snapshot/recover.js';
-import { findIdentity, type Identity, openDataDir, writeQuarantine } from '../../../../src/store/storage/data-dir.js';
-import { CorruptionError } from '../../../../src/store/storage/errors.js';
-import { DiskStorage, type OpenedStorage } from '../../../../src/store/storage/raft-storage.js';
-import { entriesOf } from '../../../harness/fixtures/raft-storage.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
-import { BEGIN, contentOf, copyTo, errorOf, fail, NODE, NOTHING, openAt, TestFolder } from '../storage/disk.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { reidentify } from '../../../../src/store/snapshot/recover.ts';
+import { findIdentity, type Identity, openDataDir, writeQuarantine } from '../../../../src/store/storage/data-dir.ts';
+import { CorruptionError } from '../../../../src/store/storage/errors.ts';
+import { DiskStorage, type OpenedStorage } from '../../../../src/store/storage/raft-storage.ts';
+import { entriesOf } from '../../../harness/fixtures/raft-storage.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
+import { BEGIN, contentOf, copyTo, errorOf, fail, NODE, NOTHING, openAt, TestFolder } from '../storage/disk.ts';
 
 const NEXT: Identity = { clusterId: NODE.clusterId, nodeId: 70_000, nodeUuid: 'e'.repeat(32) };
 const OTHER: Identity = { ...NEXT, nodeUuid: 'd'.repeat(32) };

@@ -1,13 +1,13 @@
 import { expect } from 'chai';
-import { atOnce } from '../../../../src/base/slices.js';
-import { SeqError } from '../../../../src/base/errors.js';
-import { SEQ_MAX } from '../../../../src/model/ids.js';
-import { makeKeySlots, servedKeySlotsOf } from '../../../../src/model/keys.js';
-import { NO_SETS } from '../../../../src/model/sets.js';
-import { recoverState, restoreState } from '../../../../src/store/snapshot/restart-state.js';
-import { allRecordsOf, stateFrom } from '../../../../src/store/state/records.js';
-import type { StoreState } from '../../../../src/store/state/state.js';
-import { GENERATION, INIT, raiseOf, run, TestReplica } from '../../../harness/fixtures/store.js';
+import { atOnce } from '../../../../src/base/slices.ts';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { SEQ_MAX } from '../../../../src/model/ids.ts';
+import { makeKeySlots, servedKeySlotsOf } from '../../../../src/model/keys.ts';
+import { NO_SETS } from '../../../../src/model/sets.ts';
+import { recoverState, restoreState } from '../../../../src/store/snapshot/restart-state.ts';
+import { allRecordsOf, stateFrom } from '../../../../src/store/state/records.ts';
+import type { StoreState } from '../../../../src/store/state/state.ts';
+import { GENERATION, INIT, raiseOf, run, TestReplica } from '../../../harness/fixtures/store.ts';
 
 const A = run('a1');
 const member = { id: 70_000, name: 's1', nodeUuid: '7'.repeat(32), peerAddress: 's1:1', address: 's1:2' };

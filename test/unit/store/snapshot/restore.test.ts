@@ -1,15 +1,15 @@
 import { mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs';
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import { checkMembers } from '../../../../src/store/bootstrap.js';
-import { type RestoreOptions, restoreStores } from '../../../../src/store/snapshot/restore.js';
-import { Replica } from '../../../../src/store/state/replica.js';
-import { openDataDir } from '../../../../src/store/storage/data-dir.js';
-import { DiskStorage } from '../../../../src/store/storage/raft-storage.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
-import { GENERATION } from '../../../harness/fixtures/store.js';
-import { errorOf, fail, TestFolder } from '../storage/disk.js';
-import { usedCluster } from './fixture.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { checkMembers } from '../../../../src/store/bootstrap.ts';
+import { type RestoreOptions, restoreStores } from '../../../../src/store/snapshot/restore.ts';
+import { Replica } from '../../../../src/store/state/replica.ts';
+import { openDataDir } from '../../../../src/store/storage/data-dir.ts';
+import { DiskStorage } from '../../../../src/store/storage/raft-storage.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
+import { GENERATION } from '../../../harness/fixtures/store.ts';
+import { errorOf, fail, TestFolder } from '../storage/disk.ts';
+import { usedCluster } from './fixture.ts';
 
 const CLUSTER = 'd'.repeat(32);
 const WALL_MS = (GENERATION + 100) * 1000;

@@ -1,6 +1,6 @@
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { expect } from 'chai';
-import { optional } from '../../../../src/base/errors.js';
+import { optional } from '../../../../src/base/errors.ts';
 import {
   backupName,
   backupsIn,
@@ -11,10 +11,10 @@ import {
   otherHistoryWarnings,
   prune,
   readBackups,
-} from '../../../../src/store/snapshot/retention.js';
-import { CLUSTER_ID, GENERATION, INIT, TestReplica } from '../../../harness/fixtures/store.js';
-import { TestFolder } from '../storage/disk.js';
-import { TAKEN_AT_MS, usedCluster, writeSnapshot } from './fixture.js';
+} from '../../../../src/store/snapshot/retention.ts';
+import { CLUSTER_ID, GENERATION, INIT, TestReplica } from '../../../harness/fixtures/store.ts';
+import { TestFolder } from '../storage/disk.ts';
+import { TAKEN_AT_MS, usedCluster, writeSnapshot } from './fixture.ts';
 
 const HOUR_MS = 3_600_000;
 

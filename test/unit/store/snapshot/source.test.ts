@@ -1,13 +1,13 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import type { SaveSnapshotResponse } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
-import type { StoreEvent } from '../../../../src/store/events.js';
-import { CHUNK_BYTES_MAX } from '../../../../src/store/peer/snapshot-receiver.js';
-import { metadataFromWire } from '../../../../src/store/snapshot/metadata.js';
-import { type CopiedNode, SnapshotSource, STALL_MAX_MS } from '../../../../src/store/snapshot/source.js';
-import { VirtualClock } from '../../../harness/virtual-clock.js';
-import { CLUSTER_ID } from '../../../harness/fixtures/store.js';
-import { usedCluster } from './fixture.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import type { SaveSnapshotResponse } from '../../../../src/rpc/gen/seqsvr/v1/admin.ts';
+import type { StoreEvent } from '../../../../src/store/events.ts';
+import { CHUNK_BYTES_MAX } from '../../../../src/store/peer/snapshot-receiver.ts';
+import { metadataFromWire } from '../../../../src/store/snapshot/metadata.ts';
+import { type CopiedNode, SnapshotSource, STALL_MAX_MS } from '../../../../src/store/snapshot/source.ts';
+import { VirtualClock } from '../../../harness/virtual-clock.ts';
+import { CLUSTER_ID } from '../../../harness/fixtures/store.ts';
+import { usedCluster } from './fixture.ts';
 
 const BYTES = 2 * CHUNK_BYTES_MAX + 5;
 

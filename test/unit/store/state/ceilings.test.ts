@@ -1,12 +1,12 @@
 import { expect } from 'chai';
-import { atOnce } from '../../../../src/base/slices.js';
-import { ceilingCountMaxOf } from '../../../../src/model/ceilings.js';
-import { type Slot, toSeq } from '../../../../src/model/ids.js';
-import { DEFAULT_KEY_SLOT_COUNT, encodeKey, locateKey, makeKeySlots } from '../../../../src/model/keys.js';
-import { RAISE_DELTA_MAX } from '../../../../src/model/window.js';
-import { countsOf } from '../../../../src/store/snapshot/file.js';
-import { GrowthMeter, SAMPLE_EVERY_MS } from '../../../../src/store/snapshot/growth.js';
-import { highestTraffic, recoverState } from '../../../../src/store/snapshot/restart-state.js';
+import { atOnce } from '../../../../src/base/slices.ts';
+import { ceilingCountMaxOf } from '../../../../src/model/ceilings.ts';
+import { type Slot, toSeq } from '../../../../src/model/ids.ts';
+import { DEFAULT_KEY_SLOT_COUNT, encodeKey, locateKey, makeKeySlots } from '../../../../src/model/keys.ts';
+import { RAISE_DELTA_MAX } from '../../../../src/model/window.ts';
+import { countsOf } from '../../../../src/store/snapshot/file.ts';
+import { GrowthMeter, SAMPLE_EVERY_MS } from '../../../../src/store/snapshot/growth.ts';
+import { highestTraffic, recoverState } from '../../../../src/store/snapshot/restart-state.ts';
 import {
   dump,
   GENERATION,
@@ -17,7 +17,7 @@ import {
   releaseOf,
   run,
   TestReplica,
-} from '../../../harness/fixtures/store.js';
+} from '../../../harness/fixtures/store.ts';
 
 const [A, B] = [run('a1'), run('b1')];
 /** The first key section. It has 16 slots, and so room for two own ceilings. */

@@ -1,12 +1,12 @@
 import { expect } from 'chai';
 import * as fc from 'fast-check';
-import { SeqError } from '../../../../src/base/errors.js';
-import { NEWEST_LEVEL } from '../../../../src/model/cluster-level.js';
-import { SEQ_MAX } from '../../../../src/model/ids.js';
-import { Command as CommandMessage } from '../../../../src/rpc/gen/seqsvr/v1/log.js';
-import { decodeCommand, encodeCommand } from '../../../../src/store/state/command-codec.js';
-import type { Command } from '../../../../src/store/state/command.js';
-import { INIT, run } from '../../../harness/fixtures/store.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { NEWEST_LEVEL } from '../../../../src/model/cluster-level.ts';
+import { SEQ_MAX } from '../../../../src/model/ids.ts';
+import { Command as CommandMessage } from '../../../../src/rpc/gen/seqsvr/v1/log.ts';
+import { decodeCommand, encodeCommand } from '../../../../src/store/state/command-codec.ts';
+import type { Command } from '../../../../src/store/state/command.ts';
+import { INIT, run } from '../../../harness/fixtures/store.ts';
 
 const index = fc.integer({ min: 0, max: 2 ** 32 - 1 });
 const safe = fc.maxSafeNat();

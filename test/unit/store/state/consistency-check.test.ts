@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { CHECKPOINT_EVERY, Checkpoints, Divergence } from '../../../../src/store/state/consistency-check.js';
+import { CHECKPOINT_EVERY, Checkpoints, Divergence } from '../../../../src/store/state/consistency-check.ts';
 
 const at = (index: number, stateHash: string) => ({ index, stateHash });
 

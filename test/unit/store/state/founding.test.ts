@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { FOUNDING_LEVEL } from '../../../../src/model/cluster-level.js';
-import { tableFromWire, tableToWire } from '../../../../src/rpc/codec/model.js';
-import { recoverState, restoreState } from '../../../../src/store/snapshot/restart-state.js';
-import { GENERATION, INIT, TestReplica } from '../../../harness/fixtures/store.js';
+import { FOUNDING_LEVEL } from '../../../../src/model/cluster-level.ts';
+import { tableFromWire, tableToWire } from '../../../../src/rpc/codec/model.ts';
+import { recoverState, restoreState } from '../../../../src/store/snapshot/restart-state.ts';
+import { GENERATION, INIT, TestReplica } from '../../../harness/fixtures/store.ts';
 
 describe('the founding id of a cluster', () => {
   const memberOf = (digit: string) => ({

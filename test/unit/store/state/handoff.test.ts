@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { toEpoch, toSeq } from '../../../../src/model/ids.js';
-import { recoverState } from '../../../../src/store/snapshot/restart-state.js';
-import { dump, GENERATION, raiseOf, releaseOf, run, show, TestReplica } from '../../../harness/fixtures/store.js';
+import { toEpoch, toSeq } from '../../../../src/model/ids.ts';
+import { recoverState } from '../../../../src/store/snapshot/restart-state.ts';
+import { dump, GENERATION, raiseOf, releaseOf, run, show, TestReplica } from '../../../harness/fixtures/store.ts';
 
 const A = run('a1');
 const B = run('a2');

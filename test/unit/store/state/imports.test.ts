@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { highestTraffic, restoreState } from '../../../../src/store/snapshot/restart-state.js';
-import { GENERATION, INIT, raiseOf, run, TestReplica } from '../../../harness/fixtures/store.js';
+import { highestTraffic, restoreState } from '../../../../src/store/snapshot/restart-state.ts';
+import { GENERATION, INIT, raiseOf, run, TestReplica } from '../../../harness/fixtures/store.ts';
 
 const A = run('a1');
 const IMPORTED = 5_000_000_000n;

@@ -1,16 +1,16 @@
 import { expect } from 'chai';
-import { SEQ_MAX } from '../../../../src/model/ids.js';
+import { SEQ_MAX } from '../../../../src/model/ids.ts';
 import {
   ageOriginOf,
   isRecovered,
   recoverState,
   restoreRateOf,
   restoreState,
-} from '../../../../src/store/snapshot/restart-state.js';
-import { ADVANCED_MAX, firstAge, jumpRateOf, withAdvances } from '../../../../src/store/state/data-age.js';
-import { Replica } from '../../../../src/store/state/replica.js';
-import { recordAudit } from '../../../../src/store/state/result.js';
-import { GENERATION, INIT, MEMBER, raiseOf, run, TestReplica } from '../../../harness/fixtures/store.js';
+} from '../../../../src/store/snapshot/restart-state.ts';
+import { ADVANCED_MAX, firstAge, jumpRateOf, withAdvances } from '../../../../src/store/state/data-age.ts';
+import { Replica } from '../../../../src/store/state/replica.ts';
+import { recordAudit } from '../../../../src/store/state/result.ts';
+import { GENERATION, INIT, MEMBER, raiseOf, run, TestReplica } from '../../../harness/fixtures/store.ts';
 
 const A = run('a1');
 const DAY_MS = 86_400_000;

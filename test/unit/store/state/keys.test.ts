@@ -1,21 +1,21 @@
 import { expect } from 'chai';
-import { makeKeySlots, servedKeySlotsOf } from '../../../../src/model/keys.js';
-import { DEFAULT_POLICY } from '../../../../src/model/policy.js';
-import { diffTables, forEachChange, patchTable } from '../../../../src/model/routing-delta.js';
-import { keyRouteRowsOf, routeRowsOf } from '../../../../src/model/routing.js';
-import { deltaFromWire, deltaToWire, tableFromWire, tableToWire } from '../../../../src/rpc/codec/model.js';
-import { RoutingDelta, RoutingTable } from '../../../../src/rpc/gen/seqsvr/v1/common.js';
-import { expiredCountOf, pauseOf } from '../../../../src/store/api/admin-service.js';
-import { RouteHistory } from '../../../../src/store/api/route-history.js';
+import { makeKeySlots, servedKeySlotsOf } from '../../../../src/model/keys.ts';
+import { DEFAULT_POLICY } from '../../../../src/model/policy.ts';
+import { diffTables, forEachChange, patchTable } from '../../../../src/model/routing-delta.ts';
+import { keyRouteRowsOf, routeRowsOf } from '../../../../src/model/routing.ts';
+import { deltaFromWire, deltaToWire, tableFromWire, tableToWire } from '../../../../src/rpc/codec/model.ts';
+import { RoutingDelta, RoutingTable } from '../../../../src/rpc/gen/seqsvr/v1/common.ts';
+import { expiredCountOf, pauseOf } from '../../../../src/store/api/admin-service.ts';
+import { RouteHistory } from '../../../../src/store/api/route-history.ts';
 import {
   isRecovered,
   mayHaveLostEntries,
   recoverState,
   restoreState,
-} from '../../../../src/store/snapshot/restart-state.js';
-import type { Command } from '../../../../src/store/state/command.js';
-import { AUDIT_MAX } from '../../../../src/store/state/state.js';
-import { CLUSTER_ID, dump, GENERATION, INIT, MOTIVE, run, show, TestReplica } from '../../../harness/fixtures/store.js';
+} from '../../../../src/store/snapshot/restart-state.ts';
+import type { Command } from '../../../../src/store/state/command.ts';
+import { AUDIT_MAX } from '../../../../src/store/state/state.ts';
+import { CLUSTER_ID, dump, GENERATION, INIT, MOTIVE, run, show, TestReplica } from '../../../harness/fixtures/store.ts';
 
 const [A, B] = [run('a1'), run('b2')];
 /** Sections 70 to 139, which begin inside the last block of the uids. */

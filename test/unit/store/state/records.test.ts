@@ -1,10 +1,10 @@
 import { expect } from 'chai';
-import { UnknownLevelError } from '../../../../src/model/cluster-level.js';
-import { toSectionId } from '../../../../src/model/ids.js';
-import { AllocRecord, LevelRecord, SectionBlock, SectionRecord } from '../../../../src/rpc/gen/seqsvr/v1/log.js';
-import { recordOf, stateFrom } from '../../../../src/store/state/records.js';
-import { CorruptionError } from '../../../../src/store/storage/errors.js';
-import { dump, INIT, MOTIVE, raiseOf, releaseOf, run, TestReplica } from '../../../harness/fixtures/store.js';
+import { UnknownLevelError } from '../../../../src/model/cluster-level.ts';
+import { toSectionId } from '../../../../src/model/ids.ts';
+import { AllocRecord, LevelRecord, SectionBlock, SectionRecord } from '../../../../src/rpc/gen/seqsvr/v1/log.ts';
+import { recordOf, stateFrom } from '../../../../src/store/state/records.ts';
+import { CorruptionError } from '../../../../src/store/storage/errors.ts';
+import { dump, INIT, MOTIVE, raiseOf, releaseOf, run, TestReplica } from '../../../harness/fixtures/store.ts';
 
 const A = run('a1');
 const B = run('a2');

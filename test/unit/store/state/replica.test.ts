@@ -1,11 +1,11 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
-import { atOnce } from '../../../../src/base/slices.js';
-import { encodeCommand } from '../../../../src/store/state/command-codec.js';
-import { confChangeOf } from '../../../../src/store/state/membership-change.js';
-import { type AppliedEntry, Replica } from '../../../../src/store/state/replica.js';
-import { CorruptionError } from '../../../../src/store/storage/errors.js';
-import { dump, INIT, MOTIVE, raiseOf, releaseOf, run, TestReplica } from '../../../harness/fixtures/store.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { atOnce } from '../../../../src/base/slices.ts';
+import { encodeCommand } from '../../../../src/store/state/command-codec.ts';
+import { confChangeOf } from '../../../../src/store/state/membership-change.ts';
+import { type AppliedEntry, Replica } from '../../../../src/store/state/replica.ts';
+import { CorruptionError } from '../../../../src/store/storage/errors.ts';
+import { dump, INIT, MOTIVE, raiseOf, releaseOf, run, TestReplica } from '../../../harness/fixtures/store.ts';
 
 const A = run('a1');
 

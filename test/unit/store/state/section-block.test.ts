@@ -1,11 +1,11 @@
 import { expect } from 'chai';
-import { SEQ_MAX, toEpoch, toSeq } from '../../../../src/model/ids.js';
-import { collectRanges } from '../../../../src/model/window.js';
-import { SectionBlock } from '../../../../src/rpc/gen/seqsvr/v1/log.js';
-import { type BlockCache, encodeBlock } from '../../../../src/store/state/records.js';
-import type { Section } from '../../../../src/store/state/state.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
-import { run } from '../../../harness/fixtures/store.js';
+import { SEQ_MAX, toEpoch, toSeq } from '../../../../src/model/ids.ts';
+import { collectRanges } from '../../../../src/model/window.ts';
+import { SectionBlock } from '../../../../src/rpc/gen/seqsvr/v1/log.ts';
+import { type BlockCache, encodeBlock } from '../../../../src/store/state/records.ts';
+import type { Section } from '../../../../src/store/state/state.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
+import { run } from '../../../harness/fixtures/store.ts';
 
 /** Few different values, so that neighbours are often alike without being the same object. */
 function randomSection(random: SeededRandom): Section {

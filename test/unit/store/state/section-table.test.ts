@@ -1,12 +1,12 @@
 import { isDeepStrictEqual } from 'node:util';
 import { expect } from 'chai';
 import * as fc from 'fast-check';
-import { toEpoch, toSeq } from '../../../../src/model/ids.js';
-import { encodeBlock, recordOf } from '../../../../src/store/state/records.js';
-import { type Section, SectionTable } from '../../../../src/store/state/section-table.js';
-import { SECTIONS_PER_BLOCK } from '../../../../src/store/state/frozen-block.js';
-import { StoreState } from '../../../../src/store/state/state.js';
-import { run, TestReplica } from '../../../harness/fixtures/store.js';
+import { toEpoch, toSeq } from '../../../../src/model/ids.ts';
+import { encodeBlock, recordOf } from '../../../../src/store/state/records.ts';
+import { type Section, SectionTable } from '../../../../src/store/state/section-table.ts';
+import { SECTIONS_PER_BLOCK } from '../../../../src/store/state/frozen-block.ts';
+import { StoreState } from '../../../../src/store/state/state.ts';
+import { run, TestReplica } from '../../../harness/fixtures/store.ts';
 
 const [A, B] = [run('a1'), run('a2')];
 const PLAIN: Section = {

@@ -1,10 +1,10 @@
 import { expect } from 'chai';
-import { toSectionId } from '../../../../src/model/ids.js';
-import { DEFAULT_LEASE_TERMS, waitMsOf } from '../../../../src/model/lease.js';
-import { DEFAULT_POLICY } from '../../../../src/model/policy.js';
-import type { SetEntry, SetMap } from '../../../../src/model/sets.js';
-import { AUDIT_MAX } from '../../../../src/store/state/state.js';
-import { CLUSTER_ID, dump, INIT, MOTIVE, releaseOf, run, TestReplica } from '../../../harness/fixtures/store.js';
+import { toSectionId } from '../../../../src/model/ids.ts';
+import { DEFAULT_LEASE_TERMS, waitMsOf } from '../../../../src/model/lease.ts';
+import { DEFAULT_POLICY } from '../../../../src/model/policy.ts';
+import type { SetEntry, SetMap } from '../../../../src/model/sets.ts';
+import { AUDIT_MAX } from '../../../../src/store/state/state.ts';
+import { CLUSTER_ID, dump, INIT, MOTIVE, releaseOf, run, TestReplica } from '../../../harness/fixtures/store.ts';
 
 const A = run('a1');
 const B = run('b2');

@@ -1,10 +1,10 @@
 import { expect } from 'chai';
 import * as fc from 'fast-check';
-import type { Caller, Command } from '../../../../src/store/state/command.js';
-import type { ApplyResult } from '../../../../src/store/state/state-machine.js';
-import type { Section, StoreState } from '../../../../src/store/state/state.js';
-import { dump, INIT, raiseOf, run, show, TestReplica } from '../../../harness/fixtures/store.js';
-import { randomCommand } from '../../../harness/fixtures/random-command.js';
+import type { Caller, Command } from '../../../../src/store/state/command.ts';
+import type { ApplyResult } from '../../../../src/store/state/state-machine.ts';
+import type { Section, StoreState } from '../../../../src/store/state/state.ts';
+import { dump, INIT, raiseOf, run, show, TestReplica } from '../../../harness/fixtures/store.ts';
+import { randomCommand } from '../../../harness/fixtures/random-command.ts';
 
 /** One number makes one command; the log is in term 2, so that a former term can be wrong. */
 const TERM = 2;

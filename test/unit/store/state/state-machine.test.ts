@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { isNewer } from '../../../../src/model/version.js';
-import type { Command } from '../../../../src/store/state/command.js';
+import { isNewer } from '../../../../src/model/version.ts';
+import type { Command } from '../../../../src/store/state/command.ts';
 import {
   dump,
   GENERATION,
@@ -12,7 +12,7 @@ import {
   section,
   show,
   TestReplica,
-} from '../../../harness/fixtures/store.js';
+} from '../../../harness/fixtures/store.ts';
 
 const A = run('a1');
 const B = run('a2');

@@ -1,12 +1,12 @@
 import { expect } from 'chai';
-import { diffTables } from '../../../../src/model/routing-delta.js';
-import { grantMsOf, writeTimeoutMsOf } from '../../../../src/model/stable.js';
-import { tableFromWire, tableToWire } from '../../../../src/rpc/codec/model.js';
-import { restoreState } from '../../../../src/store/snapshot/restart-state.js';
-import type { Command } from '../../../../src/store/state/command.js';
-import { Replica } from '../../../../src/store/state/replica.js';
-import type { StoreState } from '../../../../src/store/state/state.js';
-import { dump, GENERATION, INIT, MOTIVE, TestReplica, MEMBER } from '../../../harness/fixtures/store.js';
+import { diffTables } from '../../../../src/model/routing-delta.ts';
+import { grantMsOf, writeTimeoutMsOf } from '../../../../src/model/stable.ts';
+import { tableFromWire, tableToWire } from '../../../../src/rpc/codec/model.ts';
+import { restoreState } from '../../../../src/store/snapshot/restart-state.ts';
+import type { Command } from '../../../../src/store/state/command.ts';
+import { Replica } from '../../../../src/store/state/replica.ts';
+import type { StoreState } from '../../../../src/store/state/state.ts';
+import { dump, GENERATION, INIT, MOTIVE, TestReplica, MEMBER } from '../../../harness/fixtures/store.ts';
 
 const TERM = 4;
 const raise = (writeTimeoutMs: number): Command => ({ type: 'raiseWriteTimeout', writeTimeoutMs, ...MOTIVE });

@@ -1,14 +1,14 @@
 import { appendFileSync, readdirSync, renameSync } from 'node:fs';
 import { expect } from 'chai';
-import { messageOf } from '../../../../src/base/errors.js';
-import { openDatabase, toCorruption } from '../../../../src/store/storage/classic-level.js';
-import { openDataDir } from '../../../../src/store/storage/data-dir.js';
-import { CorruptionError } from '../../../../src/store/storage/errors.js';
-import { IS_WINDOWS, onPlatform, symlinkOrSkip } from '../../../harness/platform.js';
-import { skip } from '../../../harness/skip.js';
-import { onEachSync } from '../../../harness/sync-record.js';
-import { NODE } from './disk.js';
-import { StorageFixture } from './fixture.js';
+import { messageOf } from '../../../../src/base/errors.ts';
+import { openDatabase, toCorruption } from '../../../../src/store/storage/classic-level.ts';
+import { openDataDir } from '../../../../src/store/storage/data-dir.ts';
+import { CorruptionError } from '../../../../src/store/storage/errors.ts';
+import { IS_WINDOWS, onPlatform, symlinkOrSkip } from '../../../harness/platform.ts';
+import { skip } from '../../../harness/skip.ts';
+import { onEachSync } from '../../../harness/sync-record.ts';
+import { NODE } from './disk.ts';
+import { StorageFixture } from './fixture.ts';
 
 describe('LevelDB on each platform', () => {
   let fixture: StorageFixture;

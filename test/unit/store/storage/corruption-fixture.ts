@@ -3,13 +3,13 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { basename, dirname, join, relative } from 'node:path';
 import { expect } from 'chai';
-import type { StorageBatch } from '../../../../src/raft/driver/ports.js';
-import { EMPTY_CONF_STATE } from '../../../../src/raft/types.js';
-import type { DiskStorage } from '../../../../src/store/storage/raft-storage.js';
-import { bytesOf, entriesOf } from '../../../harness/fixtures/raft-storage.js';
-import { violation } from '../../../harness/violation.js';
-import { dataFilesIn, NOTHING, openAt, put, type WholeContent, wholeContentOf } from './disk.js';
-import { Opener } from './opener.js';
+import type { StorageBatch } from '../../../../src/raft/driver/ports.ts';
+import { EMPTY_CONF_STATE } from '../../../../src/raft/types.ts';
+import type { DiskStorage } from '../../../../src/store/storage/raft-storage.ts';
+import { bytesOf, entriesOf } from '../../../harness/fixtures/raft-storage.ts';
+import { violation } from '../../../harness/violation.ts';
+import { dataFilesIn, NOTHING, openAt, put, type WholeContent, wholeContentOf } from './disk.ts';
+import { Opener } from './opener.ts';
 
 /** What became of a data directory that was damaged on purpose. */
 export interface Tally {

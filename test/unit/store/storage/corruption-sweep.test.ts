@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { SeededRandom } from '../../../harness/seeded-random.js';
-import { violation } from '../../../harness/violation.js';
-import { type Corruption, CorruptionFixture, flipOf, tell } from './corruption-fixture.js';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
+import { violation } from '../../../harness/violation.ts';
+import { type Corruption, CorruptionFixture, flipOf, tell } from './corruption-fixture.ts';
 
 /** Flipped bits in each kind of file: in small ones every bit, some more than once. */
 const FLIPS = 1_000;

@@ -3,13 +3,13 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { AssertionError, expect } from 'chai';
-import { openDataDir } from '../../../../src/store/storage/data-dir.js';
-import { type InitMode, DiskStorage, type OpenedStorage } from '../../../../src/store/storage/raft-storage.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
-import { violation } from '../../../harness/violation.js';
-import { errorOf, fail, NODE, NOTHING } from './disk.js';
-import { FailingDisk, type Failure } from './failing-disk.js';
-import { type Call, contentIn, isSame, randomCalls } from './random-batches.js';
+import { openDataDir } from '../../../../src/store/storage/data-dir.ts';
+import { type InitMode, DiskStorage, type OpenedStorage } from '../../../../src/store/storage/raft-storage.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
+import { violation } from '../../../harness/violation.ts';
+import { errorOf, fail, NODE, NOTHING } from './disk.ts';
+import { FailingDisk, type Failure } from './failing-disk.ts';
+import { type Call, contentIn, isSame, randomCalls } from './random-batches.ts';
 
 /** Writes and syncs that fail, one in each run. */
 const PLACES = 200;

@@ -1,14 +1,14 @@
 import { link, mkdir, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises';
 import { expect } from 'chai';
 import { ClassicLevel } from 'classic-level';
-import { type ErrorCode, SeqError } from '../../../../src/base/errors.js';
-import { EMPTY_CONF_STATE } from '../../../../src/raft/types.js';
-import { type DataDir, wasUsed, openDataDir } from '../../../../src/store/storage/data-dir.js';
-import { CorruptionError } from '../../../../src/store/storage/errors.js';
-import { DiskStorage } from '../../../../src/store/storage/raft-storage.js';
-import { entriesOf } from '../../../harness/fixtures/raft-storage.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
-import { BEGIN, contentOf, copyTo, dataFilesIn, NODE, NOTHING, openAt, put, rewrite, TestFolder } from './disk.js';
+import { type ErrorCode, SeqError } from '../../../../src/base/errors.ts';
+import { EMPTY_CONF_STATE } from '../../../../src/raft/types.ts';
+import { type DataDir, wasUsed, openDataDir } from '../../../../src/store/storage/data-dir.ts';
+import { CorruptionError } from '../../../../src/store/storage/errors.ts';
+import { DiskStorage } from '../../../../src/store/storage/raft-storage.ts';
+import { entriesOf } from '../../../harness/fixtures/raft-storage.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
+import { BEGIN, contentOf, copyTo, dataFilesIn, NODE, NOTHING, openAt, put, rewrite, TestFolder } from './disk.ts';
 
 describe('data directory', function () {
   this.timeout(10_000);

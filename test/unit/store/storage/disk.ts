@@ -1,12 +1,12 @@
 import { cp, mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { StateWrite, StorageBatch } from '../../../../src/raft/driver/ports.js';
-import { openDataDir } from '../../../../src/store/storage/data-dir.js';
-import { type InitMode, DiskStorage, type OpenedStorage } from '../../../../src/store/storage/raft-storage.js';
-import { bytesOf, textOf } from '../../../harness/fixtures/raft-storage.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
-import { CLUSTER_ID } from '../../../harness/fixtures/store.js';
+import type { StateWrite, StorageBatch } from '../../../../src/raft/driver/ports.ts';
+import { openDataDir } from '../../../../src/store/storage/data-dir.ts';
+import { type InitMode, DiskStorage, type OpenedStorage } from '../../../../src/store/storage/raft-storage.ts';
+import { bytesOf, textOf } from '../../../harness/fixtures/raft-storage.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
+import { CLUSTER_ID } from '../../../harness/fixtures/store.ts';
 
 export const NODE = { clusterId: CLUSTER_ID, nodeId: 1, random: new SeededRandom(1) };
 export const NOTHING: StorageBatch = { entries: [], hardState: undefined, applied: undefined, compactTo: undefined };

@@ -2,10 +2,10 @@ import { open as openFile } from 'node:fs/promises';
 import { createRequire } from 'node:module';
 import { expect } from 'chai';
 import { ClassicLevel } from 'classic-level';
-import { EMPTY_CONF_STATE, type HardState } from '../../../../src/raft/types.js';
-import type { OpenedStorage } from '../../../../src/store/storage/raft-storage.js';
-import { entriesOf } from '../../../harness/fixtures/raft-storage.js';
-import { errorOf, NOTHING, openAt, put, TestFolder } from './disk.js';
+import { EMPTY_CONF_STATE, type HardState } from '../../../../src/raft/types.ts';
+import type { OpenedStorage } from '../../../../src/store/storage/raft-storage.ts';
+import { entriesOf } from '../../../harness/fixtures/raft-storage.ts';
+import { errorOf, NOTHING, openAt, put, TestFolder } from './disk.ts';
 
 /** One data directory of a test, and the ways into it: through the store, and behind its back. */
 export class StorageFixture {

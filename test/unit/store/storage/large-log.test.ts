@@ -1,8 +1,8 @@
 import { expect } from 'chai';
 import { ClassicLevel } from 'classic-level';
-import { CorruptionError } from '../../../../src/store/storage/errors.js';
-import type { DiskStorage } from '../../../../src/store/storage/raft-storage.js';
-import { NOTHING, openAt, TestFolder } from './disk.js';
+import { CorruptionError } from '../../../../src/store/storage/errors.ts';
+import type { DiskStorage } from '../../../../src/store/storage/raft-storage.ts';
+import { NOTHING, openAt, TestFolder } from './disk.ts';
 
 const ENTRY_BYTES = 1024 * 1024;
 const ENTRY_COUNT = 66;

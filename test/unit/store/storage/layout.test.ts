@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import * as fc from 'fast-check';
-import { EMPTY_DIGEST, StateDigest } from '../../../../src/store/storage/layout.js';
+import { EMPTY_DIGEST, StateDigest } from '../../../../src/store/storage/layout.ts';
 
 const writes = fc.array(
   fc.record({

@@ -1,10 +1,10 @@
 import { crc32 } from 'node:zlib';
 import { expect } from 'chai';
 import * as fc from 'fast-check';
-import { SeqError } from '../../../../src/base/errors.js';
-import { CorruptionError } from '../../../../src/store/storage/errors.js';
-import { CHAIN_START, decodeChunk, encodeChunk } from '../../../../src/store/storage/log-chunk.js';
-import { entriesOf } from '../../../harness/fixtures/raft-storage.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { CorruptionError } from '../../../../src/store/storage/errors.ts';
+import { CHAIN_START, decodeChunk, encodeChunk } from '../../../../src/store/storage/log-chunk.ts';
+import { entriesOf } from '../../../harness/fixtures/raft-storage.ts';
 
 const entry = fc.record({
   type: fc.constantFrom('normal' as const, 'confChange' as const),

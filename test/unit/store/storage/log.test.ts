@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import type { Entry } from '../../../../src/raft/types.js';
-import { CorruptionError } from '../../../../src/store/storage/errors.js';
-import type { LogStart } from '../../../../src/store/storage/layout.js';
-import { EMPTY_LOG_START, ChunkedLog } from '../../../../src/store/storage/log.js';
-import { entriesOf } from '../../../harness/fixtures/raft-storage.js';
+import type { Entry } from '../../../../src/raft/types.ts';
+import { CorruptionError } from '../../../../src/store/storage/errors.ts';
+import type { LogStart } from '../../../../src/store/storage/layout.ts';
+import { EMPTY_LOG_START, ChunkedLog } from '../../../../src/store/storage/log.ts';
+import { entriesOf } from '../../../harness/fixtures/raft-storage.ts';
 
 const MiB = 1024 * 1024;
 

@@ -1,9 +1,9 @@
 import { appendFile, open, truncate, writeFile } from 'node:fs/promises';
 import { crc32 } from 'node:zlib';
 import { expect } from 'chai';
-import { CorruptionError } from '../../../../src/store/storage/errors.js';
-import { type Mark, Marker } from '../../../../src/store/storage/marker.js';
-import { errorOf, rewrite, TestFolder } from './disk.js';
+import { CorruptionError } from '../../../../src/store/storage/errors.ts';
+import { type Mark, Marker } from '../../../../src/store/storage/marker.ts';
+import { errorOf, rewrite, TestFolder } from './disk.ts';
 
 const HASH = Uint8Array.from({ length: 16 }, (_, at) => at);
 const SLOT_BYTES = 512;

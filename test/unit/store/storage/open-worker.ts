@@ -1,6 +1,6 @@
-import { SeqError } from '../../../../src/base/errors.js';
-import { CorruptionError } from '../../../../src/store/storage/errors.js';
-import { openAt, type WholeContent, wholeContentOf } from './disk.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { CorruptionError } from '../../../../src/store/storage/errors.ts';
+import { openAt, type WholeContent, wholeContentOf } from './disk.ts';
 
 /**
  * Opens one data directory after another, in a process of its own: LevelDB has assertions that end the process on some

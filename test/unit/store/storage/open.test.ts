@@ -1,27 +1,27 @@
 import { readdir, readFile, rm } from 'node:fs/promises';
 import { expect } from 'chai';
 import type { ClassicLevel } from 'classic-level';
-import { SeqError } from '../../../../src/base/errors.js';
-import { NEWEST_LEVEL, UnknownLevelError } from '../../../../src/model/cluster-level.js';
-import type { StateWrite } from '../../../../src/raft/driver/ports.js';
-import { EMPTY_CONF_STATE } from '../../../../src/raft/types.js';
-import { LevelRecord } from '../../../../src/rpc/gen/seqsvr/v1/log.js';
-import { LEVEL_KEY } from '../../../../src/store/state/state.js';
-import { findDeletedFile, findIdentity, openDataDir } from '../../../../src/store/storage/data-dir.js';
-import { CorruptionError } from '../../../../src/store/storage/errors.js';
+import { SeqError } from '../../../../src/base/errors.ts';
+import { NEWEST_LEVEL, UnknownLevelError } from '../../../../src/model/cluster-level.ts';
+import type { StateWrite } from '../../../../src/raft/driver/ports.ts';
+import { EMPTY_CONF_STATE } from '../../../../src/raft/types.ts';
+import { LevelRecord } from '../../../../src/rpc/gen/seqsvr/v1/log.ts';
+import { LEVEL_KEY } from '../../../../src/store/state/state.ts';
+import { findDeletedFile, findIdentity, openDataDir } from '../../../../src/store/storage/data-dir.ts';
+import { CorruptionError } from '../../../../src/store/storage/errors.ts';
 import {
   encodeApplied,
   encodeHardState,
   encodeIdentity,
   encodeOwner,
   encodeStart,
-} from '../../../../src/store/storage/layout.js';
-import { DiskStorage } from '../../../../src/store/storage/raft-storage.js';
-import { entriesOf } from '../../../harness/fixtures/raft-storage.js';
-import { IS_WINDOWS } from '../../../harness/platform.js';
-import { skip } from '../../../harness/skip.js';
-import { contentOf, copyTo, fail, NODE, NOTHING, openAt, rewrite, type TestFolder } from './disk.js';
-import { expectError, flipped, hard, StorageFixture, spyOnDisk } from './fixture.js';
+} from '../../../../src/store/storage/layout.ts';
+import { DiskStorage } from '../../../../src/store/storage/raft-storage.ts';
+import { entriesOf } from '../../../harness/fixtures/raft-storage.ts';
+import { IS_WINDOWS } from '../../../harness/platform.ts';
+import { skip } from '../../../harness/skip.ts';
+import { contentOf, copyTo, fail, NODE, NOTHING, openAt, rewrite, type TestFolder } from './disk.ts';
+import { expectError, flipped, hard, StorageFixture, spyOnDisk } from './fixture.ts';
 
 describe('DiskStorage, opening', () => {
   let fixture: StorageFixture;

@@ -1,6 +1,6 @@
 import { type ChildProcess, fork } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
-import type { Answer } from './open-worker.js';
+import type { Answer } from './open-worker.ts';
 
 /** Opens directories in another process, and starts that again when a damaged one ended it. */
 export class Opener {

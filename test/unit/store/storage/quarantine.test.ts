@@ -3,18 +3,18 @@ import { mkdir, readdir, readFile, rename, writeFile } from 'node:fs/promises';
 import { syncBuiltinESMExports } from 'node:module';
 import { basename } from 'node:path';
 import { expect } from 'chai';
-import { SeqError } from '../../../../src/base/errors.js';
+import { SeqError } from '../../../../src/base/errors.ts';
 import {
   findIdentity,
   openDataDir,
   readQuarantine,
   setAside,
   writeQuarantine,
-} from '../../../../src/store/storage/data-dir.js';
-import { CorruptionError } from '../../../../src/store/storage/errors.js';
-import { entriesOf } from '../../../harness/fixtures/raft-storage.js';
-import { SeededRandom } from '../../../harness/seeded-random.js';
-import { errorOf, NODE, NOTHING, openAt, TestFolder } from './disk.js';
+} from '../../../../src/store/storage/data-dir.ts';
+import { CorruptionError } from '../../../../src/store/storage/errors.ts';
+import { entriesOf } from '../../../harness/fixtures/raft-storage.ts';
+import { SeededRandom } from '../../../harness/seeded-random.ts';
+import { errorOf, NODE, NOTHING, openAt, TestFolder } from './disk.ts';
 
 const NOTE = { reason: 'log chunk 7: its hash does not match', sinceUnixMs: 1_750_000_000_123 };
 const NOW_MS = 1_750_000_500_999;

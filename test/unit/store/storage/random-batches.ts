@@ -1,8 +1,8 @@
-import type { InstallBatch, StorageBatch } from '../../../../src/raft/driver/ports.js';
-import { type ConfState, EMPTY_CONF_STATE, type Entry } from '../../../../src/raft/types.js';
-import { entriesOf, MemoryStorage } from '../../../harness/fixtures/raft-storage.js';
-import type { SeededRandom } from '../../../harness/seeded-random.js';
-import { put } from './disk.js';
+import type { InstallBatch, StorageBatch } from '../../../../src/raft/driver/ports.ts';
+import { type ConfState, EMPTY_CONF_STATE, type Entry } from '../../../../src/raft/types.ts';
+import { entriesOf, MemoryStorage } from '../../../harness/fixtures/raft-storage.ts';
+import type { SeededRandom } from '../../../harness/seeded-random.ts';
+import { put } from './disk.ts';
 
 /** One call of a RaftStorage. */
 export type Call =

@@ -2,7 +2,7 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import type { RaftStorage } from '../../../../src/raft/driver/ports.js';
+import type { RaftStorage } from '../../../../src/raft/driver/ports.ts';
 import {
   type ConfState,
   EMPTY_CONF_STATE,
@@ -10,8 +10,8 @@ import {
   type HardState,
   type Index,
   sizeOf,
-} from '../../../../src/raft/types.js';
-import { bytesOf, entriesOf, textOf } from '../../../harness/fixtures/raft-storage.js';
+} from '../../../../src/raft/types.ts';
+import { bytesOf, entriesOf, textOf } from '../../../harness/fixtures/raft-storage.ts';
 
 /** A storage and what it found on its disk. */
 export interface OpenStorage {

@@ -2,12 +2,12 @@ import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { ClassicLevel } from 'classic-level';
-import { readRepaired } from '../../../../src/store/storage/classic-level.js';
-import { CorruptionError } from '../../../../src/store/storage/errors.js';
-import { liveTablesIn } from '../../../../src/store/storage/leveldb-format.js';
-import { verifyTables } from '../../../../src/store/storage/table-check.js';
-import { TestFolder } from './disk.js';
-import { expectError } from './fixture.js';
+import { readRepaired } from '../../../../src/store/storage/classic-level.ts';
+import { CorruptionError } from '../../../../src/store/storage/errors.ts';
+import { liveTablesIn } from '../../../../src/store/storage/leveldb-format.ts';
+import { verifyTables } from '../../../../src/store/storage/table-check.ts';
+import { TestFolder } from './disk.ts';
+import { expectError } from './fixture.ts';
 
 const SECTOR_BYTES = 512;
 const RECORD_COUNT = 200;

@@ -20,8 +20,8 @@ import {
   type ServiceError,
   type UntypedServiceImplementation,
 } from "@grpc/grpc-js";
-import { Geometry, Version } from "./common.js";
-import { LeaseTerms } from "./store.js";
+import { Geometry, Version } from "./common.ts";
+import { LeaseTerms } from "./store.ts";
 
 export interface CreateClusterRequest {
 }

@@ -18,7 +18,7 @@ import {
   type ServiceError,
   type UntypedServiceImplementation,
 } from "@grpc/grpc-js";
-import { GatewayStatus } from "./admin.js";
+import { GatewayStatus } from "./admin.ts";
 
 export interface CheckInRequest {
   /** Set by a node of the role gateway. */

@@ -6,8 +6,8 @@
 
 /* eslint-disable */
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
-import { Geometry, KeySlots, OwnCeiling, SetMap, Version } from "./common.js";
-import { LeaseTerms, Raise, ReleasedRun } from "./store.js";
+import { Geometry, KeySlots, OwnCeiling, SetMap, Version } from "./common.ts";
+import { LeaseTerms, Raise, ReleasedRun } from "./store.ts";
 
 /** One entry of the Raft log. A node stops at an unknown command, because skipping it would fork the state. */
 export interface Command {

@@ -18,9 +18,9 @@ import {
   type ServiceError,
   type UntypedServiceImplementation,
 } from "@grpc/grpc-js";
-import { Geometry, OwnCeiling, SetMap, Version } from "./common.js";
-import { AuditRecord, ImportedSpan, Policy } from "./log.js";
-import { LeaseTerms } from "./store.js";
+import { Geometry, OwnCeiling, SetMap, Version } from "./common.ts";
+import { AuditRecord, ImportedSpan, Policy } from "./log.ts";
+import { LeaseTerms } from "./store.ts";
 
 export interface GetArbiterRequest {
 }

@@ -17,7 +17,7 @@ import {
   type Metadata,
   type UntypedServiceImplementation,
 } from "@grpc/grpc-js";
-import { Version } from "./common.js";
+import { Version } from "./common.ts";
 
 export const Lane = {
   LANE_UNSPECIFIED: 0,

@@ -20,7 +20,7 @@ import {
   type ServiceError,
   type UntypedServiceImplementation,
 } from "@grpc/grpc-js";
-import { ErrorDetail, RoutingDelta, RoutingTable, SetMap, Version } from "./common.js";
+import { ErrorDetail, RoutingDelta, RoutingTable, SetMap, Version } from "./common.ts";
 
 /** The owner's verdict on a reservation. */
 export const SettleOutcome = {

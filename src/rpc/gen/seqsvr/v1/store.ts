@@ -20,7 +20,7 @@ import {
   type ServiceError,
   type UntypedServiceImplementation,
 } from "@grpc/grpc-js";
-import { ErrorDetail, Geometry, OwnCeiling, RoutingTable, SetMap, Version } from "./common.js";
+import { ErrorDetail, Geometry, OwnCeiling, RoutingTable, SetMap, Version } from "./common.ts";
 
 export interface FindNamesakeRequest {
   /** The name of the AllocSvr, which has not registered since it started. */
