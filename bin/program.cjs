@@ -20,7 +20,7 @@ if (existsSync(path.join(root, 'dist/src/cli/main.js'))) {
     () => (process.exitCode = undefined),
   );
 } else {
-  const why = existsSync(path.join(root, 'scripts/boot.mjs'))
+  const why = existsSync(path.join(root, 'scripts/run.mjs'))
     ? `not built yet. Run 'npm run build' in ${root} first`
     : 'this package was installed from git without its scripts, so it was never built. ' +
       'Install it again without --ignore-scripts';

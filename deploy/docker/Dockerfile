@@ -6,14 +6,12 @@ FROM ${NODE_IMAGE} AS build
 WORKDIR /build
 COPY package.json package-lock.json .npmrc ./
 RUN npm ci --include=dev --no-audit --no-fund
-COPY tsconfig.json LICENSE ./
+COPY tsconfig.json tsconfig.package.json LICENSE ./
 COPY src src
 COPY bin bin
-COPY scripts/assets.mjs scripts/bundle.mjs scripts/
+COPY scripts/compile.ts scripts/bundle.ts scripts/
 COPY docs/runbooks.md docs/
-RUN node node_modules/typescript/bin/tsc -p . && node scripts/assets.mjs \
-    && chmod 755 dist/src/cli/main.js bin/seqsvr bin/seqctl && find dist -name '*.map' -delete
-RUN node -e "import('./scripts/bundle.mjs').then((bundler) => bundler.bundleProgram('dist'))"
+RUN node scripts/compile.ts && chmod 755 bin/seqsvr bin/seqctl
 RUN npm prune --omit=dev --no-audit --no-fund
 # Collect the files for the runtime image. The empty data folder is separate because it gets another owner.
 RUN mkdir -p /opt/seqsvr/dist /image/usr/local/bin /image/etc/seqsvr /data \

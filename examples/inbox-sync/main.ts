@@ -9,7 +9,7 @@ import { Device } from './device.ts';
 import { pidOfOwner } from './kill.ts';
 import { Servers } from './servers.ts';
 
-const USAGE = `Usage: node dist/examples/inbox-sync/main.js [options]
+const USAGE = `Usage: node examples/inbox-sync/main.ts [options]
 
   --endpoints LIST    nodes of a running cluster, comma-separated (default 127.0.0.1:7070)
   --uid UID           whose inbox (default 42)

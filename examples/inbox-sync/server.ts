@@ -1,6 +1,7 @@
 import { once } from 'node:events';
 import { readFile } from 'node:fs/promises';
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
+import { stripTypeScriptTypes } from 'node:module';
 import type { AddressInfo } from 'node:net';
 import { text as readText } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -27,14 +28,13 @@ const DRAFT_TYPES: Readonly<Record<string, Draft['type']>> = {
   'PATCH messages': 'edit',
   'DELETE messages': 'tombstone',
 };
-/** The compiler does not copy the page, so it is served from the sources. */
-const PAGE = new URL('examples/inbox-sync/page/', import.meta.resolve('seqsvr/package.json'));
+const PAGE = new URL('page/', import.meta.url);
 const FILES: Readonly<Record<string, { readonly url: URL; readonly type: string }>> = {
   'GET /': { url: new URL('index.html', PAGE), type: 'text/html' },
   'GET /page.mjs': { url: new URL('page.mjs', PAGE), type: 'text/javascript' },
   'GET /outbox.mjs': { url: new URL('outbox.mjs', PAGE), type: 'text/javascript' },
   'GET /sync.mjs': { url: new URL('sync.mjs', PAGE), type: 'text/javascript' },
-  'GET /device.js': { url: new URL('device.js', import.meta.url), type: 'text/javascript' },
+  'GET /device.js': { url: new URL('device.ts', import.meta.url), type: 'text/javascript' },
 };
 
 /** The demo sends these as its first message, and gets the server's URL. Otherwise they come from the environment. */
@@ -86,7 +86,11 @@ async function handle(
 ): Promise<void> {
   const line = `${request.method} ${request.url}`;
   const file = FILES[line.replace(/\?.*/, '')];
-  if (file !== undefined) return void response.setHeader('content-type', file.type).end(await readFile(file.url));
+  if (file !== undefined) {
+    const text = await readFile(file.url, 'utf8');
+    const body = file.url.pathname.endsWith('.ts') ? stripTypeScriptTypes(text) : text;
+    return void response.setHeader('content-type', file.type).end(body);
+  }
   const [, method, recipients = '', collection, id = ''] = SEND.exec(line) ?? [];
   const type = DRAFT_TYPES[`${method} ${collection}`];
   if (type !== undefined) {

@@ -33,7 +33,7 @@ export class Servers {
   }
 
   async start(index: number): Promise<void> {
-    const child = fork(new URL('server.js', import.meta.url));
+    const child = fork(new URL('server.ts', import.meta.url));
     this.#processes[index] = child;
     child.send(this.#settings);
     this.#urls[index] = await new Promise<string>((resolve, reject) => {

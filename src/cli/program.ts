@@ -87,7 +87,7 @@ export async function runProgram(
     log: args.includes('--verbose') ? (line) => output.talk(line) : undefined,
     onDefaultEndpoints: () => {
       // Only a checkout has the script of `npm start`.
-      devCommand = existsSync(join(packageFolder(), 'scripts', 'boot.mjs')) ? 'npm start' : 'seqsvr dev';
+      devCommand = existsSync(join(packageFolder(), 'scripts', 'run.mjs')) ? 'npm start' : 'seqsvr dev';
     },
     onContext: (line, { isFlagOverridden }) => {
       // Scripts take and read numbers in loops, so those commands name only a context that does not apply.

@@ -5,6 +5,7 @@ import { type ErrorCode, hasCode, SeqError, show } from '../base/errors.ts';
 import { allowHeader, methodOf, targetOf } from '../base/request-target.ts';
 import { authorizeRead } from '../rpc/auth/access.ts';
 import type { AdminResponse, ConsolePort, Identify } from '../telemetry/admin-server.ts';
+import { pageFile } from './page-files.ts';
 
 export const CONSOLE_PATH = '/console/';
 const API_PATH = `${CONSOLE_PATH}api/`;
@@ -88,7 +89,7 @@ export class ConsoleHandler implements ConsolePort {
 
 async function staticFile(path: string): Promise<AdminResponse> {
   // The pattern admits no path that leaves the page's folder.
-  const [, name, extension = ''] =
+  const [, name = '', extension = ''] =
     /^\/console\/([a-z-]{1,32}\.([a-z]+))$/.exec(path === CONSOLE_PATH ? `${path}index.html` : path) ?? [];
   const type = FILE_TYPES.get(extension);
   if (type === undefined) return notFound(path);
@@ -96,7 +97,7 @@ async function staticFile(path: string): Promise<AdminResponse> {
     return {
       status: 200,
       type: `${type}; charset=utf-8`,
-      body: await readFile(new URL(`page/${name}`, import.meta.url), 'utf8'),
+      body: await readFile(pageFile(name), 'utf8'),
     };
   } catch (cause) {
     if (hasCode(cause, 'ENOENT')) return notFound(path);

@@ -1,3 +1,4 @@
+import { extname } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { SupervisorConfig } from '../config/config.ts';
 import { workerConfig } from '../config/workers.ts';
@@ -44,7 +45,7 @@ export async function serveWorkers(
   });
   const supervisor = new Supervisor({
     specs,
-    program: fileURLToPath(new URL('../cli/main.js', import.meta.url)),
+    program: fileURLToPath(new URL(`../cli/main${extname(import.meta.url)}`, import.meta.url)),
     restart: true,
     stopLimitMs,
     clock,

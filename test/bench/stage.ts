@@ -1,4 +1,4 @@
-import { PROGRAM } from '../harness/cluster/node-process.ts';
+import { PACKAGED_PROGRAM } from '../harness/built-package.ts';
 import { findProgram } from '../harness/processes/find-program.ts';
 import { showRounded } from '../harness/markdown.ts';
 import { projectRoot } from '../harness/project-root.ts';
@@ -51,7 +51,7 @@ export class Stage {
   }
 
   async buildOf(version = this.options.release): Promise<Released> {
-    if (version === undefined) return { root: projectRoot, main: PROGRAM };
+    if (version === undefined) return { root: projectRoot, main: PACKAGED_PROGRAM };
     const release = RELEASES.find((each) => each.version === version);
     const released = release && (await releasedProgram(sourceOf(release)));
     if (released === undefined) throw new Error(`the history of this clone has no release ${version}`);

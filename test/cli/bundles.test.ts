@@ -5,6 +5,7 @@ import { expect } from 'chai';
 import { MemorySeqServer } from '../../src/client/testing.ts';
 import { projectRoot } from '../harness/project-root.ts';
 import { runListingScripts } from '../harness/processes/loaded-scripts.ts';
+import '../harness/built-package.ts';
 
 const BUNDLE = join(projectRoot, 'dist', 'bundle');
 

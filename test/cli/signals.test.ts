@@ -6,6 +6,7 @@ import { pathToFileURL } from 'node:url';
 import { promisify } from 'node:util';
 import { expect } from 'chai';
 import { projectRoot } from '../harness/project-root.ts';
+import '../harness/built-package.ts';
 
 /** Every role, worker and command starts at one of these two files. */
 const PROGRAMS = ['dist/src/cli/main.js', 'dist/bundle/main.js'];

@@ -408,7 +408,7 @@ describe('the transcript of the whole command tree', function () {
   });
 
   it('ends with 130 when seq tail is interrupted with Ctrl-C', async () => {
-    const main = join(projectRoot, 'dist', 'src', 'cli', 'main.js');
+    const main = join(projectRoot, 'src', 'cli', 'main.ts');
     const child = spawn(process.execPath, [main, 'seq', 'tail', '42', '--endpoints', cluster.address], {
       stdio: ['ignore', 'pipe', 'ignore'],
     });

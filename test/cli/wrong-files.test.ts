@@ -8,7 +8,7 @@ import { expect } from 'chai';
 import { MemorySeqServer } from '../../src/client/testing.ts';
 import { projectRoot } from '../harness/project-root.ts';
 
-const CHILD = join(projectRoot, 'dist', 'test', 'cli', 'wrong-files-child.js');
+const CHILD = join(projectRoot, 'test', 'cli', 'wrong-files-child.ts');
 const LOG_LINE = '{"level":30,"time":1,"msg":"served a request \u001b[2J\u009b2J"}\n';
 
 type Files = Readonly<Record<string, (path: string) => void>>;

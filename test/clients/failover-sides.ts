@@ -10,7 +10,7 @@ import {
   openChannels,
   readCertificate,
 } from '../harness/cluster/init-certificates.ts';
-import { PROGRAM } from '../harness/cluster/node-process.ts';
+import { PACKAGED_PROGRAM } from '../harness/built-package.ts';
 import { freeServePort, SERVE_OFFSETS } from '../harness/cluster/served-node.ts';
 import { freeBasePort, freePorts } from '../harness/ports.ts';
 import { run } from '../harness/processes/run.ts';
@@ -63,7 +63,7 @@ export async function seqsvrSide(program: string, layout: Layout, site: LocalSit
   const startCluster = async (units: readonly string[], flags: readonly string[]): Promise<UnitService[]> => {
     const services = await startServices(units, site);
     // The stores of a release create their cluster by themselves.
-    if (program === PROGRAM)
+    if (program === PACKAGED_PROGRAM)
       await until('the cluster is created', CREATE_LIMIT_MS, () => seqctl('cluster', 'create', '--yes', ...flags));
     return services;
   };
@@ -146,7 +146,18 @@ export async function sentinelSide(site: LocalSite): Promise<Side> {
   const ports = await freePorts(3);
   const sentinelPorts = await freePorts(3);
   // Redis uses only the certificates of this cluster, which never starts.
-  await run([process.execPath, PROGRAM, 'init', '--hosts', '127.0.0.1', '--tls', '--out', folder, '--data', folder]);
+  await run([
+    process.execPath,
+    PACKAGED_PROGRAM,
+    'init',
+    '--hosts',
+    '127.0.0.1',
+    '--tls',
+    '--out',
+    folder,
+    '--data',
+    folder,
+  ]);
   const files = certificateIn(folder, 'alloc-1');
   const tls = readCertificate(certificateIn(folder, 'admin'));
   const unitOf = (port: number, lines: readonly string[]): string => {

@@ -1,6 +1,6 @@
 import { mkdtempSync } from 'node:fs';
 import { join } from 'node:path';
-import { PROGRAM } from '../harness/cluster/node-process.ts';
+import { PACKAGED_PROGRAM } from '../harness/built-package.ts';
 import { markdownTable, showFixed } from '../harness/markdown.ts';
 import { cpuMicrosOf } from '../harness/processes/process-figures.ts';
 import { hasTool } from '../harness/processes/tools.ts';
@@ -77,7 +77,7 @@ export async function compareOnLoopback(options: TableOptions): Promise<boolean>
 
 async function startsWithEtcd({ release: { version, build } }: TableOptions): Promise<Starts> {
   const program = await build();
-  const starts = new Map([['this build', seqsvrSide.bind(undefined, PROGRAM)]]);
+  const starts = new Map([['this build', seqsvrSide.bind(undefined, PACKAGED_PROGRAM)]]);
   if (program === undefined) console.log(`${version} is left out, because this clone lacks its commit`);
   else starts.set(version, seqsvrSide.bind(undefined, program));
   if (hasTool('etcd')) starts.set('etcd', etcdSide);
@@ -86,7 +86,7 @@ async function startsWithEtcd({ release: { version, build } }: TableOptions): Pr
 }
 
 function startsWithRedis(): Starts {
-  const starts = new Map([['this build', seqsvrSide.bind(undefined, PROGRAM)]]);
+  const starts = new Map([['this build', seqsvrSide.bind(undefined, PACKAGED_PROGRAM)]]);
   if (hasTool('redis-server')) starts.set('Redis with Sentinel', (_, site) => sentinelSide(site));
   else console.log('Redis is left out, because it is not installed');
   return starts;

@@ -40,7 +40,7 @@ const WARM_UP_COUNT = 200;
 const SERVICE_LIMIT_MS = 120_000;
 /** A number that arrives this soon after the cut may have been on its way. */
 const IN_FLIGHT_MS = 500;
-const CALLER = fileURLToPath(new URL('./failover-caller.js', import.meta.url));
+const CALLER = fileURLToPath(new URL('./failover-caller.ts', import.meta.url));
 const COLUMNS = ['system', 'numbers', 'repeated', 'repeated by the other host alone', 'seconds without service'];
 const SYSTEMS: Readonly<Record<string, (site: Site) => Promise<System>>> = {
   'Redis with Sentinel, defaults': (site) => startSentinel(site, { redis: [], sentinel: [] }),

@@ -12,7 +12,7 @@ import { LANGUAGES } from './languages.ts';
 const LIMIT_MS = 900_000;
 /** Scenarios mostly wait for a client to give up, so several run at once. */
 const CONCURRENT_MAX = 8;
-const NODE: Command = [process.execPath, join(projectRoot, 'dist/test/clients/node/library.js')];
+const NODE: Command = [process.execPath, join(projectRoot, 'test/clients/node/library.ts')];
 
 interface Subject extends Client {
   readonly name: string;

@@ -3,9 +3,11 @@ import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import Mocha from 'mocha';
 import { messageOf } from '../../src/base/errors.ts';
-import { projectRoot } from '../harness/project-root.ts';
+import '../harness/environment.ts';
+import Reporter from '../harness/reporter.ts';
+import '../harness/built-package.ts';
 
-const USAGE = `npm run test:clients -- [--short | --only TEXT | --except TEXT] [--suite NAME]
+const USAGE = `node test/clients/main.ts [--short | --only TEXT | --except TEXT] [--suite NAME]
 
 Runs real Redis libraries, and our libraries and examples in Go, Java and Python, against real clusters.
 A language is skipped if its toolchain or registry is absent.
@@ -29,19 +31,16 @@ async function main(args: readonly string[]): Promise<number> {
   if ([values.short, values.only, values.except].filter(Boolean).length > 1)
     throw new Error('give only one of --short, --only and --except');
   const except = values.short ? LONG : values.except;
-  const { default: reporter } = (await import(join(projectRoot, 'test', 'harness', 'reporter.mjs'))) as {
-    default: Mocha.ReporterConstructor;
-  };
-  const mocha = new Mocha({ reporter, failZero: true });
+  const mocha = new Mocha({ reporter: Reporter, failZero: true });
   if (except !== undefined) mocha.fgrep(except).invert();
   if (values.only !== undefined) mocha.fgrep(values.only);
   // identity.suite.ts starts its cases ahead of their tests, so it must know which are selected.
   process.env['SEQSVR_CLIENTS_ONLY'] = values.only ?? '';
-  const folder = join(projectRoot, 'dist/test/clients');
-  const suites = readdirSync(folder).flatMap((name) => /^(.+)\.suite\.js$/.exec(name)?.[1] ?? []);
+  const folder = import.meta.dirname;
+  const suites = readdirSync(folder).flatMap((name) => /^(.+)\.suite\.ts$/.exec(name)?.[1] ?? []);
   const chosen = suites.filter((name) => name === (values.suite ?? name));
   if (chosen.length === 0) throw new Error(`--suite must be one of ${suites.join(', ')}, got '${values.suite}'`);
-  for (const name of chosen.sort()) mocha.addFile(join(folder, `${name}.suite.js`));
+  for (const name of chosen.sort()) mocha.addFile(join(folder, `${name}.suite.ts`));
   await mocha.loadFilesAsync();
   return new Promise((resolve) => void mocha.run((failures) => resolve(failures === 0 ? 0 : 1)));
 }

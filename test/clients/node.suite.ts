@@ -17,7 +17,7 @@ import { FETCH_LIMIT_MS, HERE } from './languages/language.ts';
 import { node, NODE_FOLDER } from './languages/node.ts';
 
 const LIMIT_MS = 60_000;
-const APPLICATION = join(projectRoot, 'dist/test/clients/node/application.js');
+const APPLICATION = join(projectRoot, 'test/clients/node/application.ts');
 
 describe('JavaScript applications', function () {
   this.timeout(FETCH_LIMIT_MS + LIMIT_MS);

@@ -5,8 +5,9 @@ import { parseArgs } from 'node:util';
 import { messageOf } from '../../src/base/errors.ts';
 import { projectRoot } from '../harness/project-root.ts';
 import { RELEASE_VARIABLE, releasedProgram, RELEASES, sourceOf } from '../harness/releases/released.ts';
+import '../harness/built-package.ts';
 
-const USAGE = `npm run compat -- [--release VERSION] [--files NAME,...] [--only TEXT | --short] [--sections N]
+const USAGE = `node test/compat/main.ts [--release VERSION] [--files NAME,...] [--only TEXT | --short] [--sections N]
 
 Opens the stored data of every release, and runs the clients, scripts and nodes of the newest one beside this program.
 Ends with a table of the cases.
@@ -39,7 +40,7 @@ async function main(args: readonly string[]): Promise<number> {
   if (values.short && (values.only ?? values.files) !== undefined)
     throw new Error('--short cannot be combined with --only or --files');
   const names = values.files?.split(',');
-  const unknown = names?.find((name) => !existsSync(join(projectRoot, builtFileOf(name))));
+  const unknown = names?.find((name) => !existsSync(join(projectRoot, fileOf(name))));
   if (unknown !== undefined) throw new Error(`--files must name files in test/compat, got '${unknown}'`);
   const chosen = values.release ?? (values.short ? RELEASES.at(-1)?.version : undefined);
   const releases = RELEASES.filter(({ version }) => chosen === undefined || chosen === version);
@@ -56,18 +57,18 @@ async function main(args: readonly string[]): Promise<number> {
     [RELEASE_VARIABLE]: chosen,
   };
   const only = values.only === undefined ? [] : ['--fgrep', values.only];
-  const files = (names ?? (values.short ? SHORT_FILES : ['*'])).map(builtFileOf);
+  const files = (names ?? (values.short ? SHORT_FILES : ['*'])).map(fileOf);
   return runMocha([...files, ...only, '--fail-zero'], env);
 }
 
-function builtFileOf(name: string): string {
-  return `dist/test/compat/${name}.compat.js`;
+function fileOf(name: string): string {
+  return `test/compat/${name}.compat.ts`;
 }
 
 function runMocha(args: readonly string[], env: NodeJS.ProcessEnv): Promise<number> {
   const mocha = join(projectRoot, 'node_modules', 'mocha', 'bin', 'mocha.js');
-  const reporter = join(projectRoot, 'test', 'harness', 'table-reporter.mjs');
-  const child = spawn(process.execPath, ['--enable-source-maps', mocha, '--reporter', reporter, ...args], {
+  const reporter = join(projectRoot, 'test', 'harness', 'table-reporter.ts');
+  const child = spawn(process.execPath, [mocha, '--reporter', reporter, ...args], {
     cwd: projectRoot,
     stdio: 'inherit',
     env,

@@ -171,7 +171,7 @@ describePreviousRelease('the monitoring and protocol interfaces of the released 
   });
 
   it('keeps every service, method, message and field of the gRPC protocol', () => {
-    const tool = join(projectRoot, 'scripts', 'tool.mjs');
+    const tool = join(projectRoot, 'scripts', 'tool.ts');
     const { status, stdout, stderr } = spawnSync(process.execPath, [tool, 'breaking', released.root], {
       encoding: 'utf8',
     });

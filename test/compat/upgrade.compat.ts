@@ -25,7 +25,7 @@ import { markViolations } from '../harness/violation.ts';
 import { expectSeq } from '../harness/expect-seq.ts';
 import { LARGE_SEQ } from './own-ceilings.ts';
 
-/** `npm run compat -- --sections N` says another number: 42950 is the default geometry. */
+/** `node test/compat/main.ts --sections N` says another number: 42950 is the default geometry. */
 const SECTIONS = Number(process.env['SEQSVR_COMPAT_SECTIONS'] ?? 300);
 const UIDS_PER_SECTION = 100_000;
 /** The uids that are called all the time, at most one in a section. */

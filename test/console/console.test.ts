@@ -24,6 +24,7 @@ import { sampleOf } from '../harness/fixtures/console.ts';
 import { type DevCluster, startDevCluster } from '../harness/cluster/dev-cluster.ts';
 import { skip } from '../harness/skip.ts';
 import { creating } from '../harness/fixtures/creating.ts';
+import '../harness/built-package.ts';
 
 const MARKUP = '<img src=x><b>bold</b>';
 const fail = (error: unknown): never => expect.fail(String(error));

@@ -43,7 +43,7 @@ for (const { overlay, allocs, monitors, hasBackups } of [
 describe('the kustomize files', () => {
   it('are up to date with the chart, and so is its copy of the Prometheus rules', function () {
     need(this, 'helm');
-    expect(run(process.execPath, ['scripts/chart-copies.mjs', '--check'])).to.deep.equal({ code: 0, text: '' });
+    expect(run(process.execPath, ['scripts/chart-copies.ts', '--check'])).to.deep.equal({ code: 0, text: '' });
   });
 
   it('keep the immutable fields of running deployments, and their rolling update', function () {

@@ -8,6 +8,7 @@ import { type NodeConfig, parseConfig } from '../../src/config/config.ts';
 import { projectRoot } from '../harness/project-root.ts';
 import type { Cluster } from './configs.ts';
 import { run } from '../harness/processes/tools.ts';
+import '../harness/built-package.ts';
 
 const labels = z.record(z.string(), z.string());
 const probe = z.object({

@@ -7,7 +7,7 @@ import { TestCluster } from '../harness/cluster/cluster.ts';
 import { PROGRAM } from '../harness/cluster/node-process.ts';
 import { RESTART, rollOutTypo, underLoad } from './procedures.ts';
 
-/** `npm run test:procedures`. Every node has default settings. */
+/** `npx mocha test/deploy/procedures.long.ts`. Every node has default settings. */
 describe("the manual's procedures under load", function () {
   this.timeout(600_000);
   let roll: Roll;

@@ -6,7 +6,7 @@ import { rollOutTypo, underLoad } from './procedures.ts';
 const READER_DELAY_MAX_MS = 10_000;
 
 /**
- * `npm run test:procedures` runs all procedures, and `npm run compat` follows the manual through upgrades and
+ * `npx mocha test/deploy/procedures.long.ts` runs all procedures, and `node test/compat/main.ts` follows the manual through upgrades and
  * rollbacks.
  */
 describe("the manual's rolling restart", function () {

@@ -9,7 +9,7 @@ import type { Target } from './target.ts';
 import { targets } from './targets.ts';
 import { Watchdog } from './watchdog.ts';
 
-/** A short run of every target; long ones are `npm run fuzz`. */
+/** A short run of every target; long ones are `node test/fuzz/main.ts`. */
 const SEED = 1;
 const SECONDS_EACH = 0.3;
 /** The loop looks at the clock only now and then, so that this many are fed on the slowest machine. */
@@ -114,5 +114,5 @@ function show(result: Finding | string): string {
   return typeof result === 'string'
     ? ''
     : `${result.kind}: ${result.what}\n` +
-        `npm run fuzz -- --target ${result.target} --replay '${Buffer.from(result.input).toString('base64url')}'`;
+        `node test/fuzz/main.ts --target ${result.target} --replay '${Buffer.from(result.input).toString('base64url')}'`;
 }

@@ -6,7 +6,7 @@ import { Watchdog } from './watchdog.ts';
 const SECONDS_DEFAULT = 10;
 
 /**
- * `npm run fuzz [-- --target NAME] [--seconds N] [--seed S] [--inputs N] [--outcomes] [--replay BASE64]`: exit code 1
+ * `node test/fuzz/main.ts [-- --target NAME] [--seconds N] [--seed S] [--inputs N] [--outcomes] [--replay BASE64]`: exit code 1
  * with a finding.
  */
 const { values } = parseArgs({
@@ -101,7 +101,7 @@ function tell({ target, seed, number, kind, input, what }: Finding): void {
   console.log(`  finding (${kind}) in ${target}, seed ${seed}, input ${number} (${input.length} bytes)`);
   console.log(`  hex: ${Buffer.from(input).toString('hex').slice(0, 2_000)}`);
   console.log(what.replaceAll(/^/gm, '    '));
-  console.log(`  replay: npm run fuzz -- --target ${target} --replay '${base64}'`);
+  console.log(`  replay: node test/fuzz/main.ts --target ${target} --replay '${base64}'`);
 }
 
 function whole(name: string, text: string | undefined, fallback: number): number {

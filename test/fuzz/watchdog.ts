@@ -84,7 +84,7 @@ export class Watchdog {
   }
 
   async #start(): Promise<Worker> {
-    const worker = new Worker(new URL('worker.js', import.meta.url), {
+    const worker = new Worker(new URL('worker.ts', import.meta.url), {
       workerData: this.#shared,
       resourceLimits: { maxOldGenerationSizeMb: HEAP_MAX_MIB },
     });

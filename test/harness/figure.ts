@@ -1,10 +1,10 @@
-/** A test stores its measurements in this property, and the reporter of `npm run compat` reads them from it. */
+/** A test stores its measurements in this property, and the reporter of `node test/compat/main.ts` reads them from it. */
 interface Measured {
   figures?: string[];
 }
 
 /**
- * Adds a measurement to the running test's row in the table that `npm run compat` prints. For example:
+ * Adds a measurement to the running test's row in the table that `node test/compat/main.ts` prints. For example:
  * `figure(this, '0 of 81,204 calls failed')`.
  */
 export function figure(context: Mocha.Context, text: string): void {

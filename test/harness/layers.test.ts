@@ -21,11 +21,11 @@ describe('the folders of the tests', () => {
   });
 
   for (const [file, path, isAllowed] of [
-    ['compat/a.ts', '../jepsen/b.js', false],
-    ['harness/load/a.ts', '../../unit/b.js', false],
-    ['compat/surface/a.ts', '../b.js', true],
-    ['compat/a.ts', '../harness/b.js', true],
-    ['harness/a.ts', '../../src/b.js', true],
+    ['compat/a.ts', '../jepsen/b.ts', false],
+    ['harness/load/a.ts', '../../unit/b.ts', false],
+    ['compat/surface/a.ts', '../b.ts', true],
+    ['compat/a.ts', '../harness/b.ts', true],
+    ['harness/a.ts', '../../src/b.ts', true],
   ] as const) {
     it(`${isAllowed ? 'allow' : 'forbid'} an import of ${path} in ${file}`, () => {
       expect(crossingsOf(file, `import { b } from '${path}';`)).to.have.length(isAllowed ? 0 : 1);

@@ -9,7 +9,7 @@ import { projectRoot } from './project-root.ts';
 describe('free ports', () => {
   it('are not given to another process, although nothing listens on them', async () => {
     const own = await freePorts(600);
-    const module = pathToFileURL(join(projectRoot, 'dist/test/harness/ports.js')).href;
+    const module = pathToFileURL(join(projectRoot, 'test/harness/ports.ts')).href;
     const program = `import(process.argv[1]).then((ports) => ports.freePorts(600)).then(String).then(console.log)`;
     const { stdout } = await promisify(execFile)(process.execPath, ['-e', program, module]);
     expect(new Set([...own, ...stdout.split(',').map(Number)]).size).to.equal(1_200);

@@ -46,7 +46,7 @@ export function scaled(limitMs: number, { timerMs = 0, atMostMs = Infinity, slow
   return Math.round(Math.min(atMostMs, timerMs + (limitMs - timerMs) * slowdown.wall + slowdown.pauseMs));
 }
 
-/** Returns the slowdown that the output of calibration.mjs shows. */
+/** Returns the slowdown that the output of calibration.ts shows. */
 export function slowdownOf({ wallUs, cpuUs, longestMs }: Record<'wallUs' | 'cpuUs' | 'longestMs', number>): Slowdown {
   const factorOf = (tripUs: number): number => Math.min(SLOWDOWN_MAX, Math.max(1, tripUs / REFERENCE_TRIP_US));
   const pauseMs = longestMs < PAUSE_MS.min ? 0 : Math.min(longestMs, PAUSE_MS.max);
@@ -54,7 +54,7 @@ export function slowdownOf({ wallUs, cpuUs, longestMs }: Record<'wallUs' | 'cpuU
 }
 
 function calibrate(): Slowdown {
-  const program = join(projectRoot, 'test', 'harness', 'calibration.mjs');
+  const program = join(projectRoot, 'test', 'harness', 'calibration.ts');
   // A preloaded module or a coverage tool would count as slowness.
   const env = { ...process.env, NODE_OPTIONS: '', NODE_V8_COVERAGE: '' };
   const output = execFileSync(process.execPath, [program], { encoding: 'utf8', env, timeout: CALIBRATION_LIMIT_MS });

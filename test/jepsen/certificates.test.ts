@@ -72,7 +72,7 @@ describe('certificates through simulated years', function () {
   }
 
   function startApplication(folder: string, endpoints: string): Promise<void> {
-    const program = join(projectRoot, 'dist/test/jepsen/tls-caller.js');
+    const program = join(projectRoot, 'test/jepsen/tls-caller.ts');
     application = new ServedNode([machines.path(folder), endpoints], { program, env });
     return awaitNumber();
   }

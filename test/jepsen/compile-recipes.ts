@@ -6,6 +6,7 @@ import type { Block } from '../harness/blocks.ts';
 import { runProgram } from '../harness/cluster/cluster.ts';
 import { projectRoot } from '../harness/project-root.ts';
 import { makeScratch } from '../harness/scratch.ts';
+import '../harness/built-package.ts';
 
 /** Joins blocks of the manual into one module, replaces its addresses, checks its types, and imports it. */
 export async function compileRecipes<Recipes>(

@@ -209,7 +209,7 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
   }
 
   async function seqctl(...args: string[]): Promise<Record<string, unknown>> {
-    const program = join(projectRoot, 'dist', 'src', 'cli', 'main.js');
+    const program = join(projectRoot, 'src', 'cli', 'main.ts');
     const { stdout } = await promisify(execFile)(process.execPath, [
       program,
       ...args,

@@ -16,8 +16,9 @@ import { projectRoot } from '../harness/project-root.ts';
 import { skip } from '../harness/skip.ts';
 import { eventually } from '../harness/until.ts';
 import { violation } from '../harness/violation.ts';
+import '../harness/built-package.ts';
 
-const EXAMPLE = join(projectRoot, 'dist', 'examples', 'inbox-sync', 'main.js');
+const EXAMPLE = join(projectRoot, 'examples', 'inbox-sync', 'main.ts');
 const MARKUP = '<img src=x> 你好';
 const WRITER_COUNT = 8;
 /** The table as release 0.5.0 created it. */

@@ -10,8 +10,9 @@ import { projectRoot } from '../harness/project-root.ts';
 import { type Ran, runProgram, TestCluster } from '../harness/cluster/cluster.ts';
 import { skip } from '../harness/skip.ts';
 import { outcomeOfCheck, violation } from '../harness/violation.ts';
+import '../harness/built-package.ts';
 
-const EXAMPLE = join(projectRoot, 'dist', 'examples', 'inbox-sync', 'main.js');
+const EXAMPLE = join(projectRoot, 'examples', 'inbox-sync', 'main.ts');
 
 describe('examples/inbox-sync on a real cluster', function () {
   this.timeout(90_000);

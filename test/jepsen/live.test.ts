@@ -6,7 +6,7 @@ import { showCounts } from './workload.ts';
 
 const SECONDS = 4;
 
-/** These are only smoke tests. `npm run jepsen` runs every nemesis, for any length of time. */
+/** These are only smoke tests. `node test/jepsen/main.ts` runs every nemesis, for any length of time. */
 describe('live runs', function () {
   this.timeout(180_000);
   const whyNot = machineLimits();

@@ -50,7 +50,7 @@ describe('a feed beside busy writers', () => {
     const children = Array.from({ length: processCount }, (_, index) => {
       const { address } = database;
       const settings: ApplicationSettings = { endpoints: cluster.endpoints, address, workload, index, processCount };
-      return fork(new URL('mark/application.js', import.meta.url), [JSON.stringify(settings)]);
+      return fork(new URL('mark/application.ts', import.meta.url), [JSON.stringify(settings)]);
     });
     try {
       await Promise.all(children.map(nextMessage));

@@ -11,7 +11,7 @@ import { run } from '../harness/processes/run.ts';
 import { projectRoot } from '../harness/project-root.ts';
 import { until } from '../harness/until.ts';
 
-const PRELOAD = join(projectRoot, 'dist/test/harness/network/fake-dns.js');
+const PRELOAD = join(projectRoot, 'test/harness/network/fake-dns.ts');
 /** How long a DNS lookup takes while the first of two name servers is down. */
 const SLOW_LOOKUP_MS = 5_000;
 

@@ -336,7 +336,7 @@ describe('snapshot restore', function () {
             `snapshot restore ${snapshot} --hosts ${machines.addressOf(1)} ${flags}`,
           );
           const [restored] = (JSON.parse(out) as { dataDirs: [string] }).dataDirs;
-          return runProgram(join(dirname(PROGRAM), 'check-restore.js'), [dirname(restored), join(data, 'store-1')]);
+          return runProgram(join(dirname(PROGRAM), 'check-restore.ts'), [dirname(restored), join(data, 'store-1')]);
         };
         const { code, stderr } = await check('auto');
         expect(code, stderr).to.equal(5);

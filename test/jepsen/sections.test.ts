@@ -5,7 +5,7 @@ import { pausedLeader } from './nemesis/processes.ts';
 import { runOnce, type RunReport } from './run.ts';
 import { showCounts } from './workload.ts';
 
-/** This is time for two or three faults. `npm run jepsen -- --allocs 0` runs for longer, and with all others. */
+/** This is time for two or three faults. `node test/jepsen/main.ts --allocs 0` runs for longer, and with all others. */
 const SECONDS = 6;
 
 describe('stores whose leader is paused, and wakes before its peers can reach it', function () {

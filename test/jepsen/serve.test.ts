@@ -21,7 +21,7 @@ import { ChannelPool } from '../../src/rpc/client/channel-pool.ts';
 import { AdminServiceService as Admin } from '../../src/rpc/gen/seqsvr/v1/admin.ts';
 import { RouteServiceService as Route } from '../../src/rpc/gen/seqsvr/v1/seq.ts';
 import { runProgram, TestCluster } from '../harness/cluster/cluster.ts';
-import { MODULES_PROGRAM, PROGRAM } from '../harness/cluster/node-process.ts';
+import { PROGRAM } from '../harness/cluster/node-process.ts';
 import { freeServePort, SERVE_OFFSETS, ServedNode, type ServedOptions } from '../harness/cluster/served-node.ts';
 import { ca, leaf } from '../harness/fixtures/certificates.ts';
 import { RespClient } from '../harness/interfaces/resp.ts';
@@ -39,6 +39,7 @@ import { EXIT } from '../../src/daemon/exit.ts';
 import { once } from 'node:events';
 import { GrpcChannel } from '../../src/rpc/client/channel.ts';
 import { PeerServiceService } from '../../src/rpc/gen/seqsvr/v1/raft.ts';
+import { PACKAGED_PROGRAM } from '../harness/built-package.ts';
 
 const { store, redis, admin, http } = SERVE_OFFSETS;
 /** How long `docker stop` waits by default before it kills a container. */
@@ -388,7 +389,7 @@ describe('seqsvr serve', function () {
     for (const { name, base, flags, variable } of containers) {
       const env = { SEQSVR_PORT: variable, SEQSVR_HOST: '0.0.0.0', SEQSVR_INSECURE: 'true' };
       const prefix = [...network.prefixOf(name), 'unshare', '--pid', '--mount-proc', '--kill-child'];
-      const node = await serve(flags, { prefix, env, program: MODULES_PROGRAM });
+      const node = await serve(flags, { prefix, env, program: PACKAGED_PROGRAM });
       for (const [offset, forward] of forwards) forward.target = `${network.hostOf(name)}:${base + offset}`;
       client ??= await clientOf(published(0));
       seqs.push(await client.key('orders').next());

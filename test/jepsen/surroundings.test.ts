@@ -134,7 +134,7 @@ describe('a node in faulty surroundings', function () {
       expect(await node.stop()).to.equal(0);
       expect(node.stderr).not.to.include('clockJumped');
       await serve({ env });
-      const program = `import { SeqClient } from './dist/src/client/client.js';
+      const program = `import { SeqClient } from './src/client/client.ts';
         const client = await SeqClient.connect({ endpoints: ['${at(0)}'] });
         await client.key('orders').write(async (seq) => console.log(String(seq)));
         await client.close();`;

@@ -13,8 +13,9 @@ import { exitCodeOf } from './cluster/container.ts';
 import { LOGS_VARIABLE, SHARD_VARIABLE, SHORT_VARIABLE } from './settings.ts';
 // The suite's namespace has no loopback address at first, so it takes the measurement from here.
 import '../harness/slowdown.ts';
+import '../harness/built-package.ts';
 
-const USAGE = `npm run test:kubernetes -- [--only TEXT | --short] [--shard K/N] [--progress FILE] [--keep-logs]
+const USAGE = `node test/kubernetes/main.ts [--only TEXT | --short] [--shard K/N] [--progress FILE] [--keep-logs]
 
 Runs the procedures of the Kubernetes pages under load, on a real control plane whose pods are local processes.
   --only       the cases whose names contain this text; may be repeated. Default: all
@@ -70,15 +71,15 @@ async function main(args: readonly string[]): Promise<number> {
   const texts = values.short ? SHORT_CASES : values.only;
   const earlier = passedCasesOf(values.progress);
   const selection = `^(?!(?:${anyOf(earlier)})$).*(?:${anyOf(texts ?? [])})`;
-  const flags = ['--reporter', './test/harness/table-reporter.mjs', '--exit', '--grep', selection];
+  const flags = ['--reporter', './test/harness/table-reporter.ts', '--exit', '--grep', selection];
   if (earlier.length === 0) flags.push('--fail-zero');
   const mocha = [
     process.execPath,
     '--enable-source-maps',
     'node_modules/mocha/bin/mocha.js',
-    'dist/test/kubernetes/*.kube.js',
+    'test/kubernetes/*.kube.ts',
     '--require',
-    './dist/test/kubernetes/shard-hook.js',
+    './test/kubernetes/shard-hook.ts',
     ...flags,
   ];
   const env = {

@@ -78,7 +78,7 @@ export async function undisturbed(
   const { pod, readerDelayMaxMs = READER_DELAY_MAX_MS, ...options } = caller;
   await cluster.run(`kubectl --namespace apps wait pod/${pod} --for condition=Ready --timeout 5m`);
   const load = cluster.spawn(
-    `kubectl --namespace apps exec -i ${pod} -- node /opt/seqsvr/dist/test/kubernetes/load-main.js`,
+    `kubectl --namespace apps exec -i ${pod} -- node /opt/seqsvr/test/kubernetes/load-main.ts`,
   );
   const errors = text(load.stderr);
   const lines = createInterface(load.stdout)[Symbol.asyncIterator]();

@@ -2,10 +2,10 @@ import { resolve } from 'node:path';
 import { checkHistories } from './check-histories.ts';
 import { sequenceFigures } from './sequence-figures.ts';
 
-const USAGE = `usage: npm run check-histories -- DIR            every history that DIR/expected.tsv names: file, \
+const USAGE = `usage: node test/linearizability/main.ts DIR            every history that DIR/expected.tsv names: file, \
 model, ok or illegal
-       npm run check-histories -- PORCUPINE      every recorded history in a checkout of Porcupine
-       npm run check-histories -- --operations N  how long the exact check of sequence histories takes for N \
+       node test/linearizability/main.ts PORCUPINE      every recorded history in a checkout of Porcupine
+       node test/linearizability/main.ts --operations N  how long the exact check of sequence histories takes for N \
 operations`;
 
 const [first, second, ...rest] = process.argv.slice(2);
@@ -15,8 +15,7 @@ if (first === '--operations' && second !== undefined && /^[1-9]\d{0,7}$/.test(se
   console.error(USAGE);
   process.exitCode = 2;
 } else {
-  // npm runs scripts in the project's folder, and says where it was called from: there the user's paths begin.
-  process.exitCode = checkHistories(resolve(process.env['INIT_CWD'] ?? process.cwd(), first), {
+  process.exitCode = checkHistories(resolve(first), {
     print: (line) => console.log(line),
   });
 }

@@ -33,7 +33,7 @@ const NEW_ID = 'ab'.repeat(16);
 
 let engine: Engine;
 
-// The release leaves out the tests that are marked as long. `npm run test:docker` runs all.
+// The release leaves out the tests that are marked as long. `npx mocha test/machines/docker.test.ts` runs all.
 describe('Docker in an emulated machine', function () {
   this.timeout(2 * STEP_LIMIT_MS).bail(true);
   let folder: string | undefined;

@@ -47,7 +47,7 @@ describe('the image, built by buildah and run without a container engine', funct
     expect([image.User, `${uid}:${gid}`]).to.deep.equal(['65532:65532', '65532:65532']);
     expect(site.run(`cd ${image.root}; find opt/seqsvr etc/seqsvr usr/local/bin ! -perm -o=r`)).to.equal('');
     expect(statSync(join(image.root, 'opt/seqsvr/dist/bundle/main.js')).size).to.be.above(0);
-    const { requireLockedPackages } = await import(join(projectRoot, 'scripts/sbom.mjs'));
+    const { requireLockedPackages } = await import(join(projectRoot, 'scripts/sbom.ts'));
     requireLockedPackages(JSON.parse(site.run(`cat ${image.root}/opt/seqsvr/node_modules/.package-lock.json`)));
   });
 

@@ -1,4 +1,4 @@
-// load-main.js ENDPOINTS [CREDENTIALS]: runs a checked load until stdin closes, in a process of its own so that it can
+// load-main.ts ENDPOINTS [CREDENTIALS]: runs a checked load until stdin closes, in a process of its own so that it can
 // enter a site's network. It prints a line when load flows, and then a SiteReport as JSON.
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';

@@ -13,6 +13,7 @@ import type { SiteReport } from './load-main.ts';
 import type { Machine } from './machine.ts';
 import { RELEASE } from './manual.ts';
 import { Site, UNTIL_LIMIT_MS } from './site.ts';
+import '../harness/built-package.ts';
 
 /** A busy machine may delay a reader for seconds. A reader that stalls waits for the write timeout, which is longer. */
 const LIMITS = { readerDelayMaxMs: 10_000 };
@@ -30,7 +31,7 @@ export function useSite(suite: Mocha.Suite, machineCount = 3): void {
     needDebianRoot(this);
     [site, lastNumbers, mayJump] = [new Site(), undefined, false];
     await site.connect(machineCount);
-    execFileSync(process.execPath, [join(projectRoot, 'scripts/pack-server.mjs'), site.home], COMMAND_OPTIONS);
+    execFileSync(process.execPath, [join(projectRoot, 'scripts/pack-server.ts'), site.home], COMMAND_OPTIONS);
   });
   afterEach(function () {
     if (this.currentTest?.state !== 'failed') return;
@@ -120,7 +121,7 @@ async function underLoad(
   act: () => unknown,
   [pid, ...args]: readonly string[] = [site.pid, contextEndpoints(), join(site.home, 'nodes/tls/admin')],
 ): Promise<SiteReport> {
-  const program = [process.execPath, join(projectRoot, 'dist/test/machines/load-main.js'), ...args];
+  const program = [process.execPath, join(projectRoot, 'test/machines/load-main.ts'), ...args];
   const child = spawn('nsenter', ['--target', pid!, '--net', ...program], { stdio: ['pipe', 'pipe', 'inherit'] });
   try {
     const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]();

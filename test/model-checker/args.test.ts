@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { parseArgs } from './args.ts';
 import { SMALL } from './bounds.ts';
 
-describe('npm run model', () => {
+describe('node test/model-checker/main.ts', () => {
   it('selects every scope and every mutant by default', () => {
     const { scopes, mutants, isCustom } = parseArgs([])!;
     expect([scopes.length, mutants.length, isCustom]).to.deep.equal([9, 20, false]);

@@ -92,7 +92,7 @@ export const SMALL: Bounds = {
 const WIDE: Bounds = { ...SMALL, skew: 3, lease: 2 };
 
 /**
- * The scopes that `npm run model` explores. Each raises only a few bounds, because an exploration with all of them
+ * The scopes that `node test/model-checker/main.ts` explores. Each raises only a few bounds, because an exploration with all of them
  * raised would not finish.
  */
 export const SCOPES = {

@@ -5,7 +5,7 @@ import { CEILING_MUTANTS, ceilingBoundsOf, type CeilingMutant, exploreCeilings }
 import { explore } from './explore.ts';
 import { boundsOf, MUTANTS, withoutOf } from './mutants.ts';
 
-/** These scopes are small enough for every test run. `npm run model` explores the large ones. */
+/** These scopes are small enough for every test run. `node test/model-checker/main.ts` explores the large ones. */
 const SCOPES: Readonly<Record<string, Partial<Bounds>>> = {
   'leases and takeovers': {},
   'two sections that share leases': { sections: 2, epochs: 2 },

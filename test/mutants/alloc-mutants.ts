@@ -50,8 +50,8 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('who-does-not-read-is-read', {
     rule: 'hostile callers: who does not read is not read, so that its replies take bounded memory',
     file: 'alloc/api/exchange-stream.ts',
-    from: 'if (!this.#isFull && !this.#isYielding',
-    to: 'if (!this.#isYielding',
+    from: '!this.#isFull && !this.#isYielding',
+    to: '!this.#isYielding',
     test: ['alloc/api/exchange-stream.test.ts', 'stays paused if the reply to a STRICT frame causes backpressure'],
   }),
   mutant('frame-served-on-by-an-old-lease', {
@@ -246,7 +246,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('advance-goes-back', {
     rule: 'advance goes forward only',
     file: 'alloc/counters/counters.ts',
-    from: 'return (to > cur ? to : cur);',
+    from: 'return (to > cur ? to : cur) as Seq;',
     to: 'return to;',
     test: ['alloc/node.test.ts', 'is idempotent and never lowers a counter'],
   }),
@@ -417,7 +417,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('answers-before-it-installed', {
     rule: 'rule 16: counters are installed before the first answer',
     file: 'alloc/counters/owned-sections.ts',
-    from: '|| this.awaited(section) !== undefined) return undefined;',
+    from: '|| this.awaited(section) !== undefined ) return undefined;',
     to: ') return undefined;',
     test: ['alloc/counters/owned-sections.test.ts', 'stay closed until the handoff is installed, which happens once'],
   }),
@@ -460,7 +460,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('wide-counters-as-numbers', {
     rule: 'counters more than 2^53 above their default keep every digit on their way',
     file: 'alloc/counters/page.ts',
-    from: 'Number(distance & 0xffffffffn)',
+    from: 'Number(distance & 0xffff_ffffn)',
     to: 'Number(distance) % 2 ** 32',
     test: ['alloc/counters/page.test.ts', 'round-trips boundary values from 0 to SEQ_MAX'],
   }),
@@ -477,8 +477,8 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('failed-raise-counts', {
     rule: 'a raise whose outcome is unknown is not assumed',
     file: 'alloc/counters/section-allocator.ts',
-    from: 'raiseFailed() {',
-    to: 'raiseFailed() { if (this.#raisingTo !== undefined) this.#counters.raiseTo(this.#raisingTo);',
+    from: 'raiseFailed(): void {',
+    to: 'raiseFailed(): void { if (this.#raisingTo !== undefined) this.#counters.raiseTo(this.#raisingTo);',
     test: ['alloc/counters/section-allocator.test.ts', 'allocates no number above the old ceiling after raiseFailed()'],
     isForSim: true,
   }),
@@ -520,7 +520,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('place-kept-after-the-timeout', {
     rule: 'a call whose time is over leaves its place to others',
     file: 'alloc/counters/section-allocator.ts',
-    from: "this.#waiters.delete(waiter); reject(new SeqError('TIMEOUT'",
+    from: "this.#waiters.delete(waiter); reject( new SeqError('TIMEOUT'",
     to: "reject(new SeqError('TIMEOUT'",
     test: ['alloc/counters/section-allocator.test.ts', 'frees the queue slots of waiters that timed out'],
   }),
@@ -617,8 +617,8 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('lease-flag-by-timer', {
     rule: 'rule 19: the lease is computed from the clock with each request; no timer sets a flag',
     file: 'alloc/lease/lease-keeper.ts',
-    from: 'isValidAt(now) { return this.leftMsAt(now) > 0; }',
-    to: 'isValidAt(now) { return this.#isHeld; }',
+    from: 'isValidAt(now: Instant): boolean { return this.leftMsAt(now) > 0; }',
+    to: 'isValidAt(now: Instant): boolean { return this.#isHeld; }',
     also: [
       {
         from: '!this.#isHeld || this.#isStopped || this.isValidAt(now)',

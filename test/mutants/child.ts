@@ -26,7 +26,7 @@ export interface Ended {
 export async function runNode(bench: Workbench, args: readonly string[], env: NodeJS.ProcessEnv = {}): Promise<Ended> {
   const cpuFile = join(bench.root, 'cpu');
   rmSync(cpuFile, { force: true });
-  const meter = fileURLToPath(new URL('meter.js', import.meta.url));
+  const meter = fileURLToPath(new URL('meter.ts', import.meta.url));
   const node = [process.execPath, '--import', meter, ...args];
   const limited =
     process.platform === 'win32' ? node : ['sh', '-c', 'ulimit -t "$0" && exec "$@"', String(CPU_BUDGET_S), ...node];

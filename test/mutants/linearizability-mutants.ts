@@ -7,8 +7,8 @@ export const LINEARIZABILITY_MUTANTS: readonly Mutant[] = [
   mutant('linearizability-list-sections-without-quorum', {
     rule: 'a leader lists the sections only after a quorum has confirmed it',
     file: 'store/api/placement-service.ts',
-    from: 'async sections({ allocId, firstSection }) { await this.#parts.node.confirmLeadership();',
-    to: 'async sections({ allocId, firstSection }) { this.#parts.node.requireLeading();',
+    from: 'ListSectionsResponse> { await this.#parts.node.confirmLeadership();',
+    to: 'ListSectionsResponse> { this.#parts.node.requireLeading();',
     test: LIVE_CHECK,
   }),
   mutant('linearizability-load-without-quorum', {

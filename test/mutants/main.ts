@@ -13,12 +13,12 @@ import { Workbench } from './workbench.ts';
 // The tests of all mutants take the measurement from here, instead of each making its own.
 import '../harness/slowdown.ts';
 
-const USAGE = `npm run mutants                    seeds each bug into a copy of the build and runs the test that must \
+const USAGE = `node test/mutants/main.ts                    seeds each bug into a copy of the source and runs the test that must \
 notice it
-npm run mutants -- --only NAME     those whose name has NAME in it
-npm run mutants -- --shard K/N     every Nth of them, from the Kth on
-npm run mutants -- --list          names and rules, and nothing is run
-npm run mutants -- --with-sim      asks the simulator too, for the bugs of the protocol (much longer)
+node test/mutants/main.ts --only NAME     those whose name has NAME in it
+node test/mutants/main.ts --shard K/N     every Nth of them, from the Kth on
+node test/mutants/main.ts --list          names and rules, and nothing is run
+node test/mutants/main.ts --with-sim      asks the simulator too, for the bugs of the protocol (much longer)
                    --sim-seeds N   seeds for each of them (default ${SIM_SEEDS})
                    --jobs N        so many at a time (default: as many as there are processors, at most 2)`;
 

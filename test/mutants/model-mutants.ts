@@ -12,7 +12,7 @@ export const MODEL_MUTANTS: readonly Mutant[] = [
   mutant('uid-as-a-number', {
     rule: 'a uid above 2^53 finds its very own slot',
     file: 'model/geometry.ts',
-    from: 'if (offset <= 9007199254740991n)',
+    from: 'if (offset <= 9_007_199_254_740_991n)',
     to: 'if (true)',
     test: ['model/geometry.test.ts', 'locate loses no precision for 64-bit uids'],
   }),

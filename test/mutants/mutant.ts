@@ -1,8 +1,8 @@
 import { posix } from 'node:path';
 
-/** Some text of a built file, and what takes its place. */
+/** Some text of a source file, and what takes its place. */
 export interface Edit {
-  /** Of the code as it is built: TypeScript without its types. Any white space stands for any other. */
+  /** Any white space stands for any other. */
   readonly from: string;
   readonly to: string;
 }
@@ -14,7 +14,7 @@ export interface Detector {
   readonly name: string;
 }
 
-/** One seeded bug: some rule taken out of a copy of the built code, and the test that must notice. */
+/** One seeded bug: some rule taken out of a copy of the source, and the test that must notice. */
 export interface Mutant {
   readonly name: string;
   /** What is broken. `rule N` and `invariant N` are in docs/internals/rules.md, and `hazard N` in raft-hazards.md. */
@@ -47,20 +47,20 @@ export function mutant(name: string, { from, to, also = [], test: [file, title],
 }
 
 /**
- * The built code with the bug in it. Throws unless each edit is found exactly once: a stale mutant must not pass for
+ * The source with the bug in it. Throws unless each edit is found exactly once: a stale mutant must not pass for
  * one that was found.
  */
-export function mutate(built: string, { name, file, edits }: Pick<Mutant, 'name' | 'file' | 'edits'>): string {
+export function mutate(source: string, { name, file, edits }: Pick<Mutant, 'name' | 'file' | 'edits'>): string {
   return edits.reduce((code, { from, to }) => {
     const places = [...code.matchAll(patternOf(from))];
     const [place] = places;
     if (place === undefined || places.length > 1)
       throw new Error(`mutant ${name}: found ${places.length} times in src/${file}: ${from}`);
     return code.slice(0, place.index) + to + code.slice(place.index + place[0].length);
-  }, built);
+  }, source);
 }
 
 function patternOf(text: string): RegExp {
   const words = text.trim().split(/\s+/);
-  return new RegExp(words.map((word) => word.replace(/[.*+?^${}()|[\]\\]/g, '\\$&')).join('\\s+'), 'g');
+  return new RegExp(words.map((word) => RegExp.escape(word)).join('\\s+'), 'g');
 }

@@ -1,5 +1,5 @@
 import { readFileSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { join, normalize } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { type Ended, runNode } from './child.ts';
 import type { Detector } from './mutant.ts';
@@ -11,7 +11,7 @@ export interface TestRun extends Ended {
 }
 
 /**
- * Runs tests of the workbench's build. Without a name all tests of a file; with `bail` only until the first that fails.
+ * Runs tests of the workbench. Without a name all tests of a file; with `bail` only until the first that fails.
  */
 export async function runTests(
   bench: Workbench,
@@ -21,15 +21,15 @@ export async function runTests(
   const testsFile = join(bench.root, 'tests');
   writeFileSync(testsFile, '');
   const names = detectors.flatMap(({ name }) => name ?? []);
-  const files = new Set(detectors.map(({ file }) => builtTest(file)));
+  const files = new Set(detectors.map(({ file }) => normalize(file)));
   const ended = await runNode(
     bench,
     [
       join('node_modules', 'mocha', 'bin', 'mocha.js'),
       ...files,
       '--reporter',
-      fileURLToPath(new URL('reporter.js', import.meta.url)),
-      ...(names.length < detectors.length ? [] : ['--grep', names.map(escaped).join('|')]),
+      fileURLToPath(new URL('reporter.ts', import.meta.url)),
+      ...(names.length < detectors.length ? [] : ['--grep', names.map((name) => RegExp.escape(name)).join('|')]),
       ...(bail ? ['--bail'] : []),
       // What a mutant leaves open must not keep its process.
       '--exit',
@@ -44,13 +44,5 @@ export async function runTests(
 
 /** The tests that a detector names, among those that ran. */
 export function testsOf({ file, name }: Detector, { tests }: TestRun): readonly TestEnd[] {
-  return tests.filter((test) => test.file.endsWith(builtTest(file)) && test.title.includes(name));
-}
-
-function builtTest(file: string): string {
-  return join('dist', file.replace(/\.ts$/, '.js'));
-}
-
-function escaped(text: string): string {
-  return text.replace(/[.*+?^${}()|[\]\\]/g, '\\$&');
+  return tests.filter((test) => test.file.endsWith(normalize(file)) && test.title.includes(name));
 }

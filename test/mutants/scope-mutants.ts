@@ -75,7 +75,7 @@ export const SCOPE_MUTANTS: readonly Mutant[] = [
   mutant('client-scope-ignores-the-option', {
     rule: 'an explicit scope overrides the inherited one',
     file: 'client/writing/scope.ts',
-    from: 'return choice;',
+    from: 'return choice as WriteScope<Write>;',
     to: 'return this.inherited;',
     test: ['client/writing/scope.test.ts', 'prefers an explicit scope'],
   }),

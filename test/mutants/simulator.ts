@@ -14,13 +14,10 @@ export interface SimVerdict {
   readonly cpuSeconds: number;
 }
 
-/** Runs the simulator of the workbench's build. It says a seed's failure in a line that begins with `seed`. */
+/** Runs the simulator of the workbench. It says a seed's failure in a line that begins with `seed`. */
 export async function askSimulator(bench: Workbench, seeds: number): Promise<SimVerdict> {
   const args = ['--seeds', String(seeds), '--workers', '1', '--fail-fast', '--no-shrink'];
-  const { code, cpuSeconds, isOverBudget, output } = await runNode(bench, [
-    join('dist', 'test', 'sim', 'main.js'),
-    ...args,
-  ]);
+  const { code, cpuSeconds, isOverBudget, output } = await runNode(bench, [join('test', 'sim', 'main.ts'), ...args]);
   const line = output.split('\n').find((text) => /^seed \d+/.test(text)) ?? '';
   if (isOverBudget) return { isFound: false, how: `nothing within ${CPU_BUDGET_S} CPU seconds`, cpuSeconds };
   if (code === 0) return { isFound: false, how: `${seeds} seeds passed`, cpuSeconds };

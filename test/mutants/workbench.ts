@@ -1,22 +1,18 @@
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { copyBuild } from '../harness/copy-build.ts';
+import { copySources } from '../harness/copy-sources.ts';
 import { projectRoot } from '../harness/project-root.ts';
 import { type Mutant, mutate } from './mutant.ts';
 
-/**
- * A copy of the built project in a temporary folder, in which one bug at a time may live. The build itself is never
- * touched.
- */
+/** A copy of the project in a temporary folder, in which one bug at a time may live. */
 export class Workbench {
   readonly root = mkdtempSync(join(tmpdir(), 'seqsvr-mutants-'));
   #undo: () => void = () => undefined;
 
   constructor() {
-    copyBuild(this.root);
-    // Sources: some tests read the .proto files.
-    for (const name of ['node_modules', 'src']) symlinkSync(join(projectRoot, name), join(this.root, name), 'junction');
+    copySources(this.root);
+    symlinkSync(join(projectRoot, 'node_modules'), join(this.root, 'node_modules'), 'junction');
     mkdirSync(this.temporary);
   }
 
@@ -28,10 +24,10 @@ export class Workbench {
   /** Puts the bug in, and whatever was there before out. Throws when it is stale. */
   insert(mutant: Mutant): void {
     this.restore();
-    const path = builtPath(this.root, mutant);
-    const built = readFileSync(path, 'utf8');
-    writeFileSync(path, mutate(built, mutant));
-    this.#undo = () => writeFileSync(path, built);
+    const path = sourcePath(this.root, mutant);
+    const source = readFileSync(path, 'utf8');
+    writeFileSync(path, mutate(source, mutant));
+    this.#undo = () => writeFileSync(path, source);
   }
 
   restore(): void {
@@ -44,7 +40,7 @@ export class Workbench {
   }
 }
 
-/** The built file that a mutant changes. */
-export function builtPath(root: string, { file }: Pick<Mutant, 'file'>): string {
-  return join(root, 'dist', 'src', file.replace(/\.ts$/, '.js'));
+/** The file that a mutant changes. */
+export function sourcePath(root: string, { file }: Pick<Mutant, 'file'>): string {
+  return join(root, 'src', file);
 }

@@ -42,7 +42,7 @@ describe('the seqsvr-client package', function () {
 
   before(async function () {
     const packed = strangerFolder('packed-client');
-    const { code, talk } = await run(process.execPath, [join(projectRoot, 'scripts', 'pack-client.mjs'), packed], {
+    const { code, talk } = await run(process.execPath, [join(projectRoot, 'scripts', 'pack-client.ts'), packed], {
       folder: projectRoot,
     });
     expect(code, talk).to.equal(0);

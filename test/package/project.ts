@@ -3,6 +3,7 @@ import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
 import { type DevCluster, startDevCluster } from '../harness/cluster/dev-cluster.ts';
+import '../harness/built-package.ts';
 
 /** One command may take so long: an installation from a registry that is slow. */
 const COMMAND_LIMIT_MS = 120_000;

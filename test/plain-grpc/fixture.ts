@@ -1,7 +1,7 @@
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
-import { copyBuild, copyRunnable } from '../harness/copy-build.ts';
+import { copySources } from '../harness/copy-sources.ts';
 import { projectRoot } from '../harness/project-root.ts';
 
 /** The grpc-js of a fixture says that it is this. */
@@ -11,19 +11,17 @@ const INTERNALS = /(?<!-)\b(?:http2Servers|onStreamOpened|incomingEncoding|decod
 const GRPC = join('node_modules', '@grpc', 'grpc-js');
 
 /**
- * A copy of the built project in a temporary folder, whose grpc-js is one that nobody has seen yet: it does all that
+ * A copy of the project in a temporary folder, whose grpc-js is one that nobody has seen yet: it does all that
  * the installed one does, and keeps what is its own under other names.
  */
 export class UnknownGrpcFixture {
   readonly root = mkdtempSync(join(tmpdir(), 'seqsvr-plain-grpc-'));
 
   constructor() {
-    copyBuild(this.root);
-    // Sources: some tests read the .proto files.
-    symlinkSync(join(projectRoot, 'src'), join(this.root, 'src'), 'junction');
+    copySources(this.root);
     this.#link('node_modules', '@grpc');
     this.#link(dirname(GRPC), 'grpc-js');
-    copyRunnable(GRPC, this.root);
+    cpSync(join(projectRoot, GRPC), join(this.root, GRPC), { recursive: true });
     const manifest = join(this.root, GRPC, 'package.json');
     writeFileSync(
       manifest,

@@ -4,9 +4,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { GRPC_TESTED } from '../../src/rpc/server/grpc-internals.ts';
-import { projectRoot } from '../harness/project-root.ts';
 import { type DevCluster, startDevCluster } from '../harness/cluster/dev-cluster.ts';
-import { skip } from '../harness/skip.ts';
 import { expectSeq } from '../harness/expect-seq.ts';
 import { UnknownGrpcFixture, UNKNOWN_VERSION } from './fixture.ts';
 
@@ -29,7 +27,7 @@ const SUITES = [
   'client/testing',
   'daemon/tls-cluster',
   'gateway/http/access',
-].map((name) => join('dist', 'test', 'unit', `${name}.test.js`));
+].map((name) => join('test', 'unit', `${name}.test.ts`));
 /** Tests of what only the internals of grpc-js give, and of words that are its own. */
 const LEFT_OUT = [
   // grpc-js allows no bursts.
@@ -57,7 +55,6 @@ describe('with a grpc-js that has different internals', function () {
   let cluster: DevCluster | undefined;
 
   before(function () {
-    if (!existsSync(join(projectRoot, 'dist', 'src', 'cli', 'main.js'))) skip(this, 'the program is not built');
     fixture = new UnknownGrpcFixture();
   });
   after(async () => {
@@ -66,7 +63,7 @@ describe('with a grpc-js that has different internals', function () {
   });
 
   it('a cluster serves, and each node logs grpcServedPlainly once', async () => {
-    const program = join(fixture.root, 'dist', 'src', 'cli', 'main.js');
+    const program = join(fixture.root, 'src', 'cli', 'main.ts');
     const dev = await startDevCluster({ program, flags: ['--stores', '1', '--allocs', '1'] });
     cluster = dev;
     const ask = async (...words: string[]): Promise<Record<string, unknown>> => {

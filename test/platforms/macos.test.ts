@@ -26,10 +26,10 @@ describe('Linux that imitates macOS', function () {
     try {
       mkdirSync(join(folder, 'private'));
       symlinkSync('private', join(folder, 'folders'));
-      const preload = new URL('as-macos.js', import.meta.url);
+      const preload = new URL('as-macos.ts', import.meta.url);
       const env = { TMPDIR: join(folder, 'folders/'), NODE_OPTIONS: `--import=${preload.href}` };
-      const mocha = ['node_modules/mocha/bin/mocha.js', '--reporter', './test/harness/reporter.mjs'];
-      const files = FILES.map((name) => `dist/test/${name}.test.js`);
+      const mocha = ['node_modules/mocha/bin/mocha.js', '--reporter', './test/harness/reporter.ts'];
+      const files = FILES.map((name) => `test/${name}.test.ts`);
       await run(['unshare', '--net', 'sh', '-ec', ONE_ADDRESS, 'sh', process.execPath, ...mocha, ...files], { env });
     } finally {
       rmSync(folder, { recursive: true });

@@ -39,7 +39,7 @@ const ASK_LIMIT_MS = 5_000;
 const TAKEOVER_LIMIT_MS = 60_000;
 
 const args = await yargs(process.argv.slice(2))
-  .scriptName('npm run scale:sets --')
+  .scriptName('node test/scale/two-sets.ts')
   .usage(
     'Loads two sets with the settings of the systemd units through a rolling restart, ' +
       'a kill -9 and the restore of one set. Exits with 1 if a promise broke.',

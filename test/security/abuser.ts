@@ -2,7 +2,7 @@ import { setPriority } from 'node:os';
 import { ATTACKS } from './attacks/all.ts';
 
 /**
- * The hostile client, a process of its own: `abuser.js NAME HOST PORT light|full`. It attacks until its parent asks
+ * The hostile client, a process of its own: `abuser.ts NAME HOST PORT light|full`. It attacks until its parent asks
  * for its tally, or is gone. It has the lowest priority, so that it takes no CPU from the server that is measured.
  */
 setPriority(19);

@@ -20,7 +20,7 @@ const boundsOf = (victim: Victim): string => `${BOUNDS[victim].rssMib} MiB and a
 const SCALING =
   `The limits on time are ${SLOWDOWN.wall.toFixed(1)} times those of a fast machine, ` +
   `plus ${SLOWDOWN.pauseMs.toFixed(0)} ms.`;
-const USAGE = `usage: npm run test:security -- [options]
+const USAGE = `usage: node test/security/main.ts [options]
 
 Runs each attack on an AllocSvr and on a gateway, each time in a fresh cluster, while a good client takes numbers.
 The exit code is 1 unless the good client gets no error and no wrong number, a new client has a number within
@@ -174,6 +174,6 @@ try {
   process.exitCode = await main(process.argv.slice(2));
 } catch (error) {
   console.error(messageOf(error));
-  console.error('npm run test:security -- --help says what there is');
+  console.error('node test/security/main.ts --help says what there is');
   process.exitCode = 2;
 }

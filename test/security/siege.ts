@@ -227,7 +227,7 @@ class Abuser {
   /** Resolves once it has begun. */
   static async start(attack: Attack, address: string, size: 'light' | 'full'): Promise<Abuser> {
     const { host, port } = splitAddress(address);
-    const child = fork(fileURLToPath(new URL('abuser.js', import.meta.url)), [attack.name, host, String(port), size]);
+    const child = fork(fileURLToPath(new URL('abuser.ts', import.meta.url)), [attack.name, host, String(port), size]);
     const abuser = new Abuser(child);
     try {
       await abuser.#hears();

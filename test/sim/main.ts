@@ -15,15 +15,15 @@ import { MISTAKE_SITUATIONS, SITUATIONS, SLOW_SITUATIONS } from './situations.ts
 import { neverReached, Tally } from './tally.ts';
 import type { Failure } from './summary.ts';
 
-const USAGE = `npm run sim -- --seed S [--log] [--no-shrink] [--save FILE] one seed, with the end of its trace
-npm run sim -- --file FILE                                 a seed that was saved, with its options and faults
-npm run sim -- --seeds N [--first S] [--minutes M] [--workers W] [--fail-fast] [--nightly] [--progress FILE]
+const USAGE = `node test/sim/main.ts --seed S [--log] [--no-shrink] [--save FILE] one seed, with the end of its trace
+node test/sim/main.ts --file FILE                                 a seed that was saved, with its options and faults
+node test/sim/main.ts --seeds N [--first S] [--minutes M] [--workers W] [--fail-fast] [--nightly] [--progress FILE]
                                                            many seeds; --nightly fails if a situation never arose,
                                                            and --progress continues the run that wrote FILE
-npm run sim -- --part ...                                  with --seeds: lists the situations left to other seeds
-npm run sim -- --mistakes ...                              with --seed or --seeds: operators' mistakes instead of faults
-npm run sim -- --slow ...                                  with --seed or --seeds: disks and links that stay slow
-npm run sim -- --speed                                     simulated hours per CPU-minute of 5 StoreSvr, 4 AllocSvr, \
+node test/sim/main.ts --part ...                                  with --seeds: lists the situations left to other seeds
+node test/sim/main.ts --mistakes ...                              with --seed or --seeds: operators' mistakes instead of faults
+node test/sim/main.ts --slow ...                                  with --seed or --seeds: disks and links that stay slow
+node test/sim/main.ts --speed                                     simulated hours per CPU-minute of 5 StoreSvr, 4 AllocSvr, \
 20 clients`;
 
 /** Thrown when the command-line arguments are invalid. */
@@ -183,7 +183,7 @@ async function tell({ violations, options, schedule, recent }: Failure, isFirst 
   for (const { kind, why, atMs } of violations) console.log(`${kind} at ${atMs.toFixed(3)} ms: ${why}`);
   console.log(`options: ${JSON.stringify(options)}`);
   const bySeed = `${mode === 'faults' ? '' : `--${mode} `}--seed ${options.seed}`;
-  console.log(`again: npm run sim -- ${values.file === undefined ? bySeed : `--file ${values.file}`}`);
+  console.log(`again: node test/sim/main.ts ${values.file === undefined ? bySeed : `--file ${values.file}`}`);
   const [first] = violations;
   if (values['no-shrink'] || values['fail-fast'] || !isFirst || first === undefined) return;
   Error.stackTraceLimit = 0;
@@ -194,7 +194,7 @@ async function tell({ violations, options, schedule, recent }: Failure, isFirst 
     values.save,
     `${JSON.stringify({ why: first.why.split('\n')[0], options, schedule: kept }, undefined, 1)}\n`,
   );
-  console.log(`saved: npm run sim -- --file ${values.save}`);
+  console.log(`saved: node test/sim/main.ts --file ${values.save}`);
 }
 
 /**

@@ -73,7 +73,7 @@ describe('simulated sets under operator mistakes', function () {
       mode: 'mistakes',
       onSummary: ({ seed, failure }) => {
         if (failure !== undefined)
-          failures.push(`${failure.violations[0]?.why}; replay with: npm run sim -- --mistakes --seed ${seed}`);
+          failures.push(`${failure.violations[0]?.why}; replay with: node test/sim/main.ts --mistakes --seed ${seed}`);
         return false;
       },
     });

@@ -91,5 +91,5 @@ describe('a simulated cluster under faults', function () {
 
 function show({ seed, failure }: RunSummary): string {
   const why = failure?.violations.map((found) => `${found.kind}: ${found.why}`).join('; ');
-  return violation(`seed ${seed}: ${why ?? ''}; again: npm run sim -- --seed ${seed}`);
+  return violation(`seed ${seed}: ${why ?? ''}; again: node test/sim/main.ts --seed ${seed}`);
 }

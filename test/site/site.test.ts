@@ -61,7 +61,7 @@ describe('the site', function () {
     await once(server.listen(0, '127.0.0.1'), 'listening');
     root = `http://127.0.0.1:${(server.address() as AddressInfo).port}${BASE}`;
     const options = { cwd: projectRoot, env: { SITE_URL: root }, limitMs: BUILD_LIMIT_MS };
-    await run([process.execPath, 'scripts/boot.mjs', 'site'], options);
+    await run([process.execPath, 'scripts/site/build.ts'], options);
   });
 
   after(async () => {
@@ -188,7 +188,7 @@ describe("the checks of the site's build", () => {
       writeFileSync(join(folder, 'page', 'index.html'), '<h1 id="top">');
       const links = ['page/', 'page/#top', 'page/#gone', 'gone/', 'https://example.org/'];
       writeFileSync(join(folder, 'index.html'), links.map((link) => `<a href="${link}">`).join(''));
-      const { brokenLinksIn } = await importScript('links.mjs');
+      const { brokenLinksIn } = await importScript('links.ts');
       expect(brokenLinksIn(folder)).to.deep.equal(['index.html: page/#gone', 'index.html: gone/']);
     } finally {
       rmSync(folder, { recursive: true });
@@ -196,7 +196,7 @@ describe("the checks of the site's build", () => {
   });
 
   it('report the public names of Go that have no comment', async () => {
-    const { goReference } = await importScript('go-reference.mjs');
+    const { goReference } = await importScript('go-reference.ts');
     const variables = 'var (\n\t// A is one.\n\tA = 1\n\tB = 2\n)';
     const text = ['package a', variables, 'type T struct{}\n    T is empty.', 'func (t *T) Run()'].join('\n\n');
     expect(goReference(text).undocumented).to.deep.equal(['B = 2', 'T.Run']);

@@ -1,13 +1,13 @@
 import { spawn } from 'node:child_process';
 import { closeSync, openSync, readFileSync, writeFileSync } from 'node:fs';
 import { constants, setPriority } from 'node:os';
-import { join } from 'node:path';
 import { familyCpuSecondsOf } from '../harness/processes/process-figures.ts';
 import { hasTool } from '../harness/processes/tools.ts';
 import { projectRoot } from '../harness/project-root.ts';
+import { MOCHA, PROGRAMS } from './programs.ts';
 import { countsOf, type Result } from './result.ts';
 import type { JobOptions, Task } from './runner.ts';
-import { builtFilesOf } from './test-files.ts';
+import { testFilesOf } from './test-files.ts';
 
 /** A job counts as hung after this many times its estimate, but never before the minimum. */
 const LIMIT_FACTOR = 6;
@@ -22,7 +22,7 @@ export async function runJobProcess(
   task: Task,
   options: JobOptions & { readonly signal: AbortSignal },
 ): Promise<Result> {
-  const { job, stage } = task;
+  const { job } = task;
   const { signal, hasLowPriority, logFile, progressFile } = options;
   const { needs } = job.type === 'script' ? job : {};
   if (needs !== undefined && !hasTool(needs)) {
@@ -33,13 +33,7 @@ export async function runJobProcess(
   const startMs = performance.now();
   const log = openSync(logFile, 'w');
   const [command, ...args] = commandOf(task, progressFile);
-  const env = {
-    ...process.env,
-    SEQSVR_TEST_TIMES: `${logFile}.times`,
-    SEQSVR_TEST_KEEP_BUILD: projectRoot,
-    SEQSVR_TEST_BUNDLE: `${stage.usesBundle === true}`,
-    ...(stage.usesBundle && { NODE_COMPILE_CACHE: join(projectRoot, 'dist', '.compile-cache') }),
-  };
+  const env = { ...process.env, SEQSVR_TEST_TIMES: `${logFile}.times` };
   const child = spawn(command, args, { cwd: projectRoot, stdio: ['ignore', log, log], env });
   closeSync(log);
   if (hasLowPriority && child.pid !== undefined) setPriority(child.pid, constants.priority.PRIORITY_LOW);
@@ -66,27 +60,11 @@ export async function runJobProcess(
   return { ...counts, seconds: Math.round(performance.now() - startMs) / 1_000, cpuSeconds };
 }
 
-/** Returns the command that runs built test files with the project's reporter. */
-export function mochaCommandOf(args: readonly string[]): [string, ...string[]] {
-  const mocha = ['node_modules/mocha/bin/mocha.js', '--reporter', './test/harness/reporter.mjs', '--fail-zero'];
-  return [process.execPath, '--enable-source-maps', ...mocha, ...args];
-}
-
 export function commandOf({ job, seed }: Task, progressFile: string): [string, ...string[]] {
   if (job.type === 'files')
-    return mochaCommandOf([...builtFilesOf(job), ...(job.only === undefined ? [] : ['--fgrep', job.only])]);
+    return [process.execPath, ...MOCHA, ...testFilesOf(job), ...(job.only === undefined ? [] : ['--fgrep', job.only])];
   const [script, ...args] = job.args;
   const seeding = job.seed === undefined ? [] : [job.seed.flag, String(seed + job.seed.offset)];
   const progress = job.isResumable ? ['--progress', progressFile] : [];
-  return [...scriptCommandOf(script), ...args, ...seeding, ...progress];
-}
-
-/** Returns what an npm script runs, which must be one Node program. Behind npm's shell it would miss a SIGTERM. */
-export function scriptCommandOf(name: string): [string, ...string[]] {
-  const { scripts } = JSON.parse(readFileSync(join(projectRoot, 'package.json'), 'utf8')) as {
-    readonly scripts: Readonly<Record<string, string>>;
-  };
-  const line = scripts[name] ?? '';
-  if (!/^node( [\w./:-]+)+$/.test(line)) throw new Error(`script ${name} must run one Node program, got '${line}'`);
-  return [process.execPath, ...line.split(' ').slice(1)];
+  return [process.execPath, ...PROGRAMS[script]!, ...args, ...seeding, ...progress];
 }

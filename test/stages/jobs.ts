@@ -25,7 +25,7 @@ export function liveJob(name: string): FileJob {
 
 /** `suite` is its name, which further flags may follow. */
 export function clientsJob(suite: string): Job {
-  return script(`test:clients --suite ${suite}`, { paths: [`clients/${suite.split(' ')[0]}.suite.ts`] });
+  return script(`clients --suite ${suite}`, { paths: [`clients/${suite.split(' ')[0]}.suite.ts`] });
 }
 
 export function guardsJob(parts: string): Job {
@@ -33,7 +33,7 @@ export function guardsJob(parts: string): Job {
 }
 
 export function proceduresJob(flags: string): Job {
-  return script(`test:procedures ${flags}`, { paths: ['deploy/procedures.long.ts'] });
+  return script(`procedures ${flags}`, { paths: ['deploy/procedures.long.ts'] });
 }
 
 export const JEPSEN_SEED = { flag: '--seed', offset: 0 };
@@ -53,7 +53,7 @@ export function simulation(
   );
 }
 
-/** The files of `npm run compat` that open a release's data directories and snapshots. */
+/** The files of `node test/compat/main.ts` that open a release's data directories and snapshots. */
 export const DATA_FILES = 'data,dev,keys,snapshots';
 
 export function compatJobs(release: Release): { readonly serial: Job[]; readonly waiting: Waiting[] } {

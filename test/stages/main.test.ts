@@ -32,7 +32,7 @@ const STAGES = {
   ],
 };
 
-describe('the built runner in a small clone', function () {
+describe('the runner in a small clone', function () {
   this.timeout(180_000);
   let root: string;
 
@@ -41,20 +41,22 @@ describe('the built runner in a small clone', function () {
   });
   beforeEach(() => {
     root = mkdtempSync(join(tmpdir(), 'seqsvr-runner-'));
-    for (const folder of ['dist/test/stages', 'dist/test/harness'])
+    for (const folder of ['test/stages', 'test/harness'])
       cpSync(join(projectRoot, folder), join(root, folder), { recursive: true });
-    for (const path of ['dist/src', 'node_modules']) symlinkSync(join(projectRoot, path), join(root, path));
-    mkdirSync(join(root, 'dist/tmp'));
-    write('test/README.md', '');
-    write('.gitignore', 'dist/\nnode_modules');
-    write('package.json', JSON.stringify({ type: 'module', scripts: { job: 'node job.js' } }));
+    cpSync(join(projectRoot, 'src'), join(root, 'src'), { recursive: true });
+    symlinkSync(join(projectRoot, 'node_modules'), join(root, 'node_modules'));
+    mkdirSync(join(root, 'dist/tmp'), { recursive: true });
+    write('.gitignore', 'dist/\nnode_modules\ntest/stages\ntest/harness');
+    write('package.json', JSON.stringify({ type: 'module' }));
+    write('.ci/install', '');
     write('job.js', JOB);
+    write('test/stages/programs.ts', "export const MOCHA = [], PROGRAMS = { job: ['job.js'] };");
     write('src/code.js', 'bug');
     git('init');
     const released = [{ commit: commit() }];
-    write('dist/test/harness/releases/released.js', `export const RELEASES = ${JSON.stringify(released)};`);
+    write('test/harness/releases/released.ts', `export const RELEASES = ${JSON.stringify(released)};`);
     const plans = JSON.stringify({ ...STAGES, test: STAGES.gate });
-    write('dist/test/stages/table.js', `export const PLANS = ${plans}, STAGES = Object.values(PLANS).flat();`);
+    write('test/stages/table.ts', `export const PLANS = ${plans}, STAGES = Object.values(PLANS).flat();`);
   });
   afterEach(() => rmSync(root, { recursive: true }));
 
@@ -209,7 +211,7 @@ describe('the built runner in a small clone', function () {
 
   function expectRun(args: readonly string[], code: number | null, pattern: RegExp, env = {}): string {
     const options = { cwd: root, encoding: 'utf8', env: { ...ENV, TMPDIR: join(root, 'dist/tmp'), ...env } } as const;
-    const { status, stdout, stderr } = spawnSync(process.execPath, ['dist/test/stages/main.js', ...args], options);
+    const { status, stdout, stderr } = spawnSync(process.execPath, ['test/stages/main.ts', ...args], options);
     // A failure of this test must not pass for a real violation.
     const output = (stderr + stdout).replaceAll(VIOLATION_MARKER, 'planted');
     expect(status, output).to.equal(code);

@@ -1,7 +1,8 @@
 import { spawnSync } from 'node:child_process';
 import { delimiter, join } from 'node:path';
+import '../harness/environment.ts';
 import { projectRoot } from '../harness/project-root.ts';
-import { mochaCommandOf } from './job-process.ts';
+import { MOCHA } from './programs.ts';
 import { release, RELEASE_USAGE } from './release.ts';
 import { statusOf } from './report.ts';
 import { runStages } from './runner.ts';
@@ -9,7 +10,7 @@ import { EXIT, exitCodeOf, removeLogs, report, runnerOf, violationNotes } from '
 import { soak, SOAK_USAGE } from './soak.ts';
 import { jobsOf, type Stage } from './stage.ts';
 import { PLANS } from './table.ts';
-import { builtFilesOf } from './test-files.ts';
+import { testFilesOf } from './test-files.ts';
 import { UsageError } from './usage.ts';
 
 // `.ci/install` puts Helm, kubectl, a control plane and actionlint there.
@@ -22,6 +23,7 @@ const [plan = '', ...args] = process.argv.slice(2);
 try {
   if (!Object.hasOwn(PLANS, plan)) throw new Error(`no plan is called '${plan}'`);
   const stages = PLANS[plan as keyof typeof PLANS];
+  if (plan === 'release' || plan === 'soak') installTools();
   if (plan === 'release') process.exitCode = await release(args);
   else if (plan === 'soak') process.exitCode = await soak(args);
   else process.exitCode = args.length > 0 ? runMocha(stages) : await runOnce(stages);
@@ -29,6 +31,13 @@ try {
   if (!(error instanceof UsageError)) throw error;
   console.error(`${error.message}\n\n${plan === 'soak' ? SOAK_USAGE : RELEASE_USAGE}`);
   process.exitCode = EXIT.usage;
+}
+
+/** The gate installs only its own tools, so a release or a soak installs the rest before it runs a stage. */
+function installTools(): void {
+  if (process.platform !== 'linux' || args.some((arg) => ['--status', '--list', '--help'].includes(arg))) return;
+  const { status } = spawnSync('bash', ['.ci/install'], { cwd: projectRoot, stdio: 'inherit' });
+  if (status !== 0) console.error('.ci/install failed, so the tests that lack a tool are skipped');
 }
 
 /** Skipped tests are shown, but do not fail the run. Only the gate saves a violation, so that bugs can be tried out. */
@@ -44,10 +53,10 @@ async function runOnce(stages: readonly Stage[]): Promise<number> {
 
 /** Passes arguments such as `--grep` to one Mocha process, with the files of the stages unless they name files. */
 function runMocha(stages: readonly Stage[]): number {
-  const namesFiles = args.some((arg) => arg.endsWith('.test.js') && !arg.startsWith('-'));
+  const namesFiles = args.some((arg) => arg.endsWith('.test.ts') && !arg.startsWith('-'));
   const fileJobs = stages.flatMap(jobsOf).filter(({ type }) => type === 'files');
-  const [command, ...rest] = mochaCommandOf([...(namesFiles ? [] : fileJobs.flatMap(builtFilesOf)), ...args]);
-  const code = spawnSync(command, rest, { cwd: projectRoot, stdio: 'inherit' }).status ?? EXIT.interrupted;
+  const line = [...MOCHA, ...(namesFiles ? [] : fileJobs.flatMap(testFilesOf)), ...args];
+  const code = spawnSync(process.execPath, line, { cwd: projectRoot, stdio: 'inherit' }).status ?? EXIT.interrupted;
   const notes = violationNotes();
   for (const note of notes) console.log(note);
   return code === EXIT.passed && notes.length > 0 ? EXIT.failed : code;

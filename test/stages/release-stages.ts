@@ -28,7 +28,6 @@ const SLOW_UNITS: Stage = { name: 'slow-units', parallel: [RUNNER_TEST, ...LONG_
 
 const LIVE: Stage = {
   name: 'live',
-  usesBundle: true,
   serial: timed(liveJob, {
     // These check limits on latency or CPU time.
     outages: 1.8,
@@ -83,7 +82,6 @@ const LIVE: Stage = {
 
 const CLIENTS: Stage = {
   name: 'clients',
-  usesBundle: true,
   // It builds with Maven.
   serial: timed(clientsJob, { clients: 3.3 }),
   waiting: waiting(clientsJob, {
@@ -119,7 +117,7 @@ export const RELEASE: readonly Stage[] = [
     name: 'simulator',
     serial: [script('sim --seeds 300', { seed: { flag: '--first', offset: 0 }, isResumable: true, minutes: 6 })],
   },
-  { name: 'security', serial: shards('test:security', 4, { isResumable: true, minutes: 5 }) },
+  { name: 'security', serial: shards('security', 4, { isResumable: true, minutes: 5 }) },
   {
     name: 'guards',
     serial: timed(guardsJob, {
@@ -129,8 +127,8 @@ export const RELEASE: readonly Stage[] = [
     }),
     waiting: waiting(guardsJob, { chores: [4, 0.4] }),
   },
-  { name: 'jepsen', usesBundle: true, serial: [script('jepsen --campaign 6', { seed: JEPSEN_SEED, minutes: 4.5 })] },
-  { name: 'readers', usesBundle: true, serial: timed(script, { 'readers --only load,control': 2.5 }) },
+  { name: 'jepsen', serial: [script('jepsen --campaign 6', { seed: JEPSEN_SEED, minutes: 4.5 })] },
+  { name: 'readers', serial: timed(script, { 'readers --only load,control': 2.5 }) },
   {
     name: 'machines',
     serial: timed(files, { 'machines/three-machines': 6.5, 'machines/second-year': 6, 'machines/image': 1.8 }),
@@ -155,12 +153,10 @@ export const RELEASE: readonly Stage[] = [
   { name: 'site', serial: timed(files, { 'site/': 2 }) },
   {
     name: 'deploy',
-    usesBundle: true,
     serial: timed(files, { 'deploy/backup': 0.1, 'deploy/procedures': 0.2, 'deploy/runbooks-live': 0.8 }),
   },
   {
     name: 'procedures',
-    usesBundle: true,
     serial: timed(proceduresJob, {
       [String.raw`--grep ^\d+\.\d+\.\d+: --invert`]: 1.8,
       [`--fgrep ${NEWEST_RELEASE}:`]: 1.3,
@@ -168,7 +164,6 @@ export const RELEASE: readonly Stage[] = [
   },
   {
     name: 'compat',
-    usesBundle: true,
     serial: [
       ...NEWEST_COMPAT.serial,
       ...RELEASES.filter(({ version }) => FORMAT_RELEASES.includes(version)).flatMap(dataJobOf),
@@ -177,13 +172,13 @@ export const RELEASE: readonly Stage[] = [
   },
   LIVE,
   CLIENTS,
-  { name: 'stores', usesBundle: true, serial: timed(clientsJob, { stores: 3.3 }) },
+  { name: 'stores', serial: timed(clientsJob, { stores: 3.3 }) },
   {
     name: 'kubernetes',
     waiting: [
       {
-        ...script('test:kubernetes', { name: 'test:kubernetes: install, restore and upgrade', isResumable: true }),
-        args: ['test:kubernetes', ...KUBERNETES_CASES.flatMap((text) => ['--only', text])],
+        ...script('kubernetes', { name: 'kubernetes: install, restore and upgrade', isResumable: true }),
+        args: ['kubernetes', ...KUBERNETES_CASES.flatMap((text) => ['--only', text])],
         minutes: 7,
         cores: 1,
       },

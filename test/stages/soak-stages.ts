@@ -19,7 +19,6 @@ const OLDER_COMPAT = OLDER_RELEASES.map(compatJobs);
 const STAGES: readonly Stage[] = [
   {
     name: 'live',
-    usesBundle: true,
     serial: timed(liveJob, {
       'slow-disks': 3,
       'mark-delays': 3,
@@ -40,19 +39,17 @@ const STAGES: readonly Stage[] = [
   {
     name: 'platforms',
     serial: [
-      script('test:docker --fgrep (long) --invert', { paths: ['machines/docker'], minutes: 35, watches: DOCKER_FILES }),
+      script('docker --fgrep (long) --invert', { paths: ['machines/docker'], minutes: 35, watches: DOCKER_FILES }),
     ],
     waiting: waiting(files, { 'platforms/windows': [12, 1] }),
   },
   {
     name: 'compat',
-    usesBundle: true,
     serial: OLDER_COMPAT.flatMap((jobs) => jobs.serial),
     waiting: OLDER_COMPAT.flatMap((jobs) => jobs.waiting),
   },
   {
     name: 'clients',
-    usesBundle: true,
     serial: timed(clientsJob, {
       applications: 13,
       'several-nodes': 3,
@@ -74,10 +71,10 @@ const STAGES: readonly Stage[] = [
       'identity --only Java': [4, 1],
     }),
   },
-  { name: 'stores', usesBundle: true, serial: timed(clientsJob, { 'store-sends': 4 }) },
+  { name: 'stores', serial: timed(clientsJob, { 'store-sends': 4 }) },
   {
     name: 'kubernetes',
-    waiting: shards('test:kubernetes', 12, {
+    waiting: shards('kubernetes', 12, {
       paths: ['kubernetes/chart.kube.ts', 'kubernetes/kustomize.kube.ts'],
       isResumable: true,
       minutes: 5,
@@ -87,7 +84,6 @@ const STAGES: readonly Stage[] = [
   { name: 'mutants', serial: shards('mutants', 4, { minutes: 5 }) },
   {
     name: 'jepsen',
-    usesBundle: true,
     serial: [
       ...shards('jepsen --campaign 24', 4, { seed: JEPSEN_SEED, minutes: 4.5 }),
       ...shards('jepsen --campaign 24 --combined --seconds 10', 2, { seed: JEPSEN_SEED, minutes: 5 }),
@@ -96,7 +92,6 @@ const STAGES: readonly Stage[] = [
   },
   {
     name: 'readers',
-    usesBundle: true,
     serial: timed((parts) => script(`readers --only ${parts}`), {
       'table --load light': 2,
       'table --load full': 2.2,
@@ -105,7 +100,7 @@ const STAGES: readonly Stage[] = [
       chat: 10,
     }),
   },
-  { name: 'scale', serial: timed(script, { scale: 0.2, 'scale:sets': 10 }) },
+  { name: 'scale', serial: timed(script, { scale: 0.2, 'two-sets': 10 }) },
   {
     name: 'guards',
     serial: timed(guardsJob, {

@@ -7,8 +7,6 @@ export interface Stage {
   readonly parallel?: readonly Job[];
   /** These jobs leave cores idle. They run last, side by side with those of the other stages. */
   readonly waiting?: readonly (Job & { readonly cores: number })[];
-  /** The tests start nodes and commands from the bundle, because the loading of modules is not their subject. */
-  readonly usesBundle?: boolean;
 }
 
 export type Job = FileJob | ScriptJob;
@@ -32,10 +30,10 @@ export interface FileJob extends JobBase {
   readonly only?: string;
 }
 
-/** Runs an npm script. */
+/** Runs one of the programs of `programs.ts`. */
 export interface ScriptJob extends JobBase {
   readonly type: 'script';
-  /** The script's name and its arguments. */
+  /** The program's name and its arguments. */
   readonly args: readonly [script: string, ...args: string[]];
   /** The test files that the script runs, by their whole names below `test`. */
   readonly paths?: readonly string[];

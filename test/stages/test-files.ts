@@ -26,7 +26,3 @@ export function testFiles(): string[] {
 export function testFilesOf({ paths = [] }: Job): string[] {
   return [...MATCHED_PATHS].filter(([, path]) => paths.includes(path)).map(([file]) => `test/${file}`);
 }
-
-export function builtFilesOf(job: Job): string[] {
-  return testFilesOf(job).map((file) => `dist/${file.replace(/\.ts$/, '.js')}`);
-}

@@ -29,12 +29,15 @@ describe('commands in the documents', () => {
     for (const { page, name } of named) expect(scripts, `${page}: npm run ${name}`).to.have.property(name);
   });
 
-  it('run only dist/ programs whose source file exists', () => {
+  it('run only TypeScript programs that exist', () => {
     const named = texts.flatMap(({ page, text }) =>
-      [...text.matchAll(/node dist\/([\w/.-]+)\.js/g)].map(([, name]) => ({ page, name: name! })),
+      [...text.matchAll(/\b(?:node|npx mocha) ((?:src|test|examples|scripts)\/[\w/.-]+\.ts)/g)].map(([, name]) => ({
+        page,
+        name: name!,
+      })),
     );
     expect(named.length).to.be.greaterThan(0);
-    for (const { page, name } of named) expect(existsSync(`${name}.ts`), `${page}: dist/${name}.js`).to.equal(true);
+    for (const { page, name } of named) expect(existsSync(name), `${page}: ${name}`).to.equal(true);
   });
 
   it('use only seqctl commands and flags that exist', async function () {

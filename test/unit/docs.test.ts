@@ -24,7 +24,7 @@ const BESIDE_CODE = [
   ...['clients', 'examples', 'src', 'test'].flatMap(foldersIn),
 ];
 const PAGES = [...MANUAL, ...BESIDE_CODE.flatMap((folder) => pagesIn(folder))];
-/** The references that scripts/docs.mjs generates are as wide as their tables. */
+/** The references that scripts/docs.ts generates are as wide as their tables. */
 const GENERATED = new Set(['commands', 'config', 'errors', 'events'].map((name) => `docs/reference/${name}.md`));
 const WRITTEN = PAGES.filter((page) => !GENERATED.has(page));
 
@@ -155,8 +155,8 @@ describe('documents', () => {
       );
   });
 
-  it('the generated pages are up to date (scripts/docs.mjs --check)', () => {
-    execFileSync(process.execPath, ['scripts/docs.mjs', '--check'], { stdio: 'pipe' });
+  it('the generated pages are up to date (scripts/docs.ts --check)', () => {
+    execFileSync(process.execPath, ['scripts/docs.ts', '--check'], { stdio: 'pipe' });
   });
 });
 

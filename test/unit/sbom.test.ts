@@ -12,7 +12,7 @@ interface Locked {
   readonly peerDependencies?: Readonly<Record<string, string>>;
 }
 
-describe('npm run sbom', function () {
+describe('node scripts/sbom.ts', function () {
   this.timeout(60_000);
   let cache: string;
   before(() => (cache = mkdtempSync(join(tmpdir(), 'seqsvr-npm-'))));
@@ -26,7 +26,7 @@ describe('npm run sbom', function () {
       npm_config_cache: cache,
       npm_config_update_notifier: 'false',
     };
-    const bom = JSON.parse(execFileSync(process.execPath, ['scripts/sbom.mjs'], { encoding: 'utf8', env }));
+    const bom = JSON.parse(execFileSync(process.execPath, ['scripts/sbom.ts'], { encoding: 'utf8', env }));
     const { version } = JSON.parse(readFileSync('package.json', 'utf8'));
     expect([bom.bomFormat, bom.metadata.component.purl]).to.deep.equal(['CycloneDX', `pkg:npm/seqsvr@${version}`]);
     expect(bom.metadata.component.name).to.equal('seqsvr');

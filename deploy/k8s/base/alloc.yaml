@@ -1,4 +1,4 @@
-# Generated from deploy/helm/seqsvr by scripts/chart-copies.mjs.
+# Generated from deploy/helm/seqsvr by scripts/chart-copies.ts.
 # AllocSvrs are a StatefulSet because each needs a stable name, its own address and a directory for its counters.
 # There is no preStop hook, because SIGTERM drains the node within 20 s.
 apiVersion: apps/v1

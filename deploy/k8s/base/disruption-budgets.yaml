@@ -1,4 +1,4 @@
-# Generated from deploy/helm/seqsvr by scripts/chart-copies.mjs.
+# Generated from deploy/helm/seqsvr by scripts/chart-copies.ts.
 # A drain of machines evicts one of these pods at a time, and no ready one while another is down.
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -1,4 +1,4 @@
-# Generated from deploy/helm/seqsvr by scripts/chart-copies.mjs.
+# Generated from deploy/helm/seqsvr by scripts/chart-copies.ts.
 # Denies all traffic except what is allowed below. Policies do not affect the kubelet's probes.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

@@ -1,4 +1,4 @@
-# Generated from deploy/helm/seqsvr by scripts/chart-copies.mjs.
+# Generated from deploy/helm/seqsvr by scripts/chart-copies.ts.
 # A place to run seqctl that outlives restarts of the nodes:
 #   kubectl exec deploy/seqctl -- seqctl cluster status
 apiVersion: apps/v1

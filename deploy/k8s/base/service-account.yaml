@@ -1,4 +1,4 @@
-# Generated from deploy/helm/seqsvr by scripts/chart-copies.mjs.
+# Generated from deploy/helm/seqsvr by scripts/chart-copies.ts.
 # The pods need no access to the API server.
 apiVersion: v1
 kind: ServiceAccount

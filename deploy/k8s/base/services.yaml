@@ -1,4 +1,4 @@
-# Generated from deploy/helm/seqsvr by scripts/chart-copies.mjs.
+# Generated from deploy/helm/seqsvr by scripts/chart-copies.ts.
 # DNS names for individual pods, published even while a pod is not ready. Stores must connect to become ready,
 # and a draining AllocSvr still hands off its counters.
 apiVersion: v1

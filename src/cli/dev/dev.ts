@@ -1,5 +1,5 @@
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { extname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { type Clock, sleep, systemClock } from '../../base/clock.ts';
 import { replaceFileSync } from '../../base/durable-file.ts';
@@ -137,7 +137,7 @@ async function runCluster(
   const specs = writeConfigs({ ...record, ports: { ...record.ports, ...ports } }, nodes, options.data);
   const supervisor = new Supervisor({
     specs,
-    program: fileURLToPath(new URL('../main.js', import.meta.url)),
+    program: fileURLToPath(new URL(`../main${extname(import.meta.url)}`, import.meta.url)),
     restart: options.restart,
     clock,
     random: systemRandom,

@@ -9,7 +9,7 @@ import type { Stage } from '../stage.ts';
 import { causeChore, type Chore, CHORES, type Deployment, startOneNode, startThreeMachines } from './deployment.ts';
 import type { TailOrder } from './tail-load.ts';
 
-const LOAD_SCRIPT = new URL('./tail-load.js', import.meta.url);
+const LOAD_SCRIPT = new URL('./tail-load.ts', import.meta.url);
 const WARM_UP = { ratePerSecond: 10_000, seconds: 15 };
 /** One minute: Prometheus scrapes four times, and each other chore runs once. */
 const SCHEDULE: readonly Chore[] = ['scrape', 'status', 'scrape', 'backup', 'scrape', 'console', 'scrape'];

@@ -9,7 +9,7 @@ import type { Stage } from '../stage.ts';
 import type { ClientOptions } from './connections.ts';
 import type { ClosedOrder } from './main.ts';
 
-export const CLIENT_SCRIPT = new URL('./main.js', import.meta.url);
+export const CLIENT_SCRIPT = new URL('./main.ts', import.meta.url);
 const KEY_COUNT = 100_000;
 const CLIENT_PROCESSES = 4;
 /** The connections of redis-benchmark and wrk. */

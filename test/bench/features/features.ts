@@ -27,7 +27,7 @@ const COUNTER_COUNT = 1_000;
 const WARM_UP_SECONDS = { Java: 1.5, other: 0.3 };
 
 const nodeWith = (mode: string) => (): Promise<Command> =>
-  Promise.resolve([process.execPath, fileURLToPath(new URL('main.js', import.meta.url)), mode]);
+  Promise.resolve([process.execPath, fileURLToPath(new URL('main.ts', import.meta.url)), mode]);
 const pythonWith = (mode: string) => async (build: LibraryBuild) =>
   [...(await buildPythonProgram('features', build)), mode] as Command;
 

@@ -6,7 +6,7 @@ import { BUILDS } from '../previous.ts';
 import type { Stage } from '../stage.ts';
 import type { NewClientsOrder } from './new-clients-main.ts';
 
-const SCRIPT = new URL('./new-clients-main.js', import.meta.url);
+const SCRIPT = new URL('./new-clients-main.ts', import.meta.url);
 const COUNT = 1_000;
 export const NEW_CLIENT_RATES = [200, 500];
 

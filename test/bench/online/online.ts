@@ -191,7 +191,7 @@ function countInLog(cluster: TestCluster, name: string, text: string): number {
 }
 
 function nodeCommand(root: string): Promise<Command> {
-  return Promise.resolve([process.execPath, fileURLToPath(new URL('./node-devices.js', import.meta.url)), root]);
+  return Promise.resolve([process.execPath, fileURLToPath(new URL('./node-devices.ts', import.meta.url)), root]);
 }
 
 function goCommand(checkout: string, { folder }: Stage): Promise<Command> {

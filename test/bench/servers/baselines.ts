@@ -54,6 +54,6 @@ export async function etcdMembers(stage: Stage): Promise<number[]> {
 }
 
 export async function echoServer(stage: Stage, options: EchoOptions): Promise<Server> {
-  const child = await stage.keep(new Child<EchoOptions, number>(new URL('./echo-main.js', import.meta.url)));
+  const child = await stage.keep(new Child<EchoOptions, number>(new URL('./echo-main.ts', import.meta.url)));
   return { protocol: options.protocol, addresses: [`127.0.0.1:${await child.ask(options)}`], pids: [child.pid] };
 }

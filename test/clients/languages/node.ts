@@ -14,7 +14,7 @@ export function node(): Language {
   const pins = join(HERE, 'node', 'package.json');
   const driver = (library: string): Command => [
     process.execPath,
-    join(projectRoot, 'dist/test/clients/node/driver.js'),
+    join(projectRoot, 'test/clients/node/driver.ts'),
     library,
     folder,
   ];
@@ -22,14 +22,14 @@ export function node(): Language {
     name: 'Node',
     fetch: () => installNodePackages(folder, pins),
     drivers: { ioredis: driver('ioredis'), 'node-redis': driver('node-redis') },
-    transactions: { Node: [process.execPath, join(projectRoot, 'dist/test/clients/node/transactions.js')] },
+    transactions: { Node: [process.execPath, join(projectRoot, 'test/clients/node/transactions.ts')] },
     feedCosts: {
-      Node: async () => [process.execPath, '--expose-gc', join(projectRoot, 'dist/test/clients/node/feed-cost.js')],
+      Node: async () => [process.execPath, '--expose-gc', join(projectRoot, 'test/clients/node/feed-cost.ts')],
     },
     connections: [
       {
         name: 'Node',
-        command: [process.execPath, join(projectRoot, 'dist/test/clients/node/burst.js')],
+        command: [process.execPath, join(projectRoot, 'test/clients/node/burst.ts')],
         usesGrpc: true,
       },
     ],
@@ -39,13 +39,13 @@ export function node(): Language {
         stream: 'events',
         routes: INBOX_SYNC_ROUTES,
         products: ['PostgreSQL'],
-        launch: async () => [process.execPath, join(projectRoot, 'dist/examples/inbox-sync/server.js')],
+        launch: async () => [process.execPath, join(projectRoot, 'examples/inbox-sync/server.ts')],
       },
       {
         name: "the manual's recipes",
         routes: MANUAL_ROUTES,
         products: ['PostgreSQL'],
-        launch: async () => [process.execPath, join(projectRoot, 'dist/test/clients/services/manual-server.js')],
+        launch: async () => [process.execPath, join(projectRoot, 'test/clients/services/manual-server.ts')],
       },
     ],
     applications: (['NestJS', 'Drizzle'] as const).map((stack) => ({

@@ -38,7 +38,7 @@ export function buildRecipes(): Promise<void> {
 
 /** The program needs DATABASE_URL and SEQSVR_ENDPOINTS. */
 export function commandOf(stack: StackName, program: 'driver' | 'server'): Command {
-  return [process.execPath, join(projectRoot, `dist/test/clients/stacks/${program}.js`), join(RECIPES, stack)];
+  return [process.execPath, join(projectRoot, `test/clients/stacks/${program}.ts`), join(RECIPES, stack)];
 }
 
 async function build(): Promise<void> {

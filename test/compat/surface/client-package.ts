@@ -1,5 +1,5 @@
 import { execFile } from 'node:child_process';
-import { mkdirSync, readFileSync, rmSync, symlinkSync } from 'node:fs';
+import { globSync, mkdirSync, readFileSync, rmSync, symlinkSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 
@@ -26,7 +26,9 @@ export function manifestOf(root: string): Manifest {
  */
 export async function installClientPackage(root: string, into: string): Promise<void> {
   mkdirSync(into);
-  await run(process.execPath, [join(root, 'scripts', 'pack-client.mjs'), into]);
+  // The npm script of a release would build it again.
+  const [script = ''] = globSync(join(root, 'scripts', 'pack-client.*'));
+  await run(process.execPath, [script, into]);
   const archive = join(into, `seqsvr-client-${manifestOf(root).version}.tgz`);
   await run('tar', ['-xzf', archive, '--strip-components=1', '-C', into]);
   rmSync(archive);

@@ -1,5 +1,6 @@
 import { spawnSync } from 'node:child_process';
-import { cpSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { cpSync, globSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { stripTypeScriptTypes } from 'node:module';
 import { dirname, join } from 'node:path';
 import { projectRoot } from '../../harness/project-root.ts';
 
@@ -26,6 +27,12 @@ export interface TranscriptRun {
 export function runTranscript(root: string, folder: string): TranscriptRun {
   const tests = join(folder, 'dist', 'test');
   cpSync(join(root, 'test'), tests, { recursive: true });
+  // The released tests import each other by the names of their compiled files.
+  for (const name of globSync(['cli/*.ts', 'harness/**/*.ts'], { cwd: tests }))
+    writeFileSync(
+      join(tests, name.replace(/ts$/, 'js')),
+      stripTypeScriptTypes(readFileSync(join(tests, name), 'utf8')),
+    );
   writeFileSync(join(folder, 'package.json'), JSON.stringify({ type: 'module' }));
   // The transcript takes its expectations and helpers from the released build.
   for (const name of readdirSync(join(root, 'dist', 'src'), { recursive: true, encoding: 'utf8' }).filter((each) =>
@@ -36,16 +43,14 @@ export function runTranscript(root: string, folder: string): TranscriptRun {
     symlinkSync(join(UNDER_TEST.includes(name) ? projectRoot : root, path), join(folder, path));
   }
   symlinkSync(join(projectRoot, 'node_modules'), join(folder, 'node_modules'));
-  const file = join(tests, 'cli', 'transcript.test.ts');
+  const file = join(tests, 'cli', 'transcript.test.js');
   removeCheck(file, TALK_CHECK);
-  removeCheck(join(tests, 'harness', 'interfaces', 'shape.ts'), ADDED_FIELDS_CHECK);
+  removeCheck(join(tests, 'harness', 'interfaces', 'shape.js'), ADDED_FIELDS_CHECK);
   const report = join(folder, 'report.json');
   const mocha = join(projectRoot, 'node_modules', 'mocha', 'bin', 'mocha.js');
   const reporter = ['--reporter', 'json', '--reporter-option', `output=${report}`];
-  const { stderr } = spawnSync(process.execPath, ['--import', 'tsx', mocha, file, '--grep', PROMISED, ...reporter], {
+  const { stderr } = spawnSync(process.execPath, [mocha, file, '--grep', PROMISED, ...reporter], {
     cwd: folder,
-    // The released harness reads this variable too, but its folder has only the modules.
-    env: { ...process.env, SEQSVR_TEST_BUNDLE: 'false' },
     encoding: 'utf8',
     stdio: ['ignore', 'ignore', 'pipe'],
   });

@@ -106,7 +106,7 @@ describe('the conformance runner', () => {
   });
 });
 
-describe('npm run conformance', () => {
+describe('node test/conformance/main.ts', () => {
   let folder: string;
   let lines: string[];
   const run = (...given: string[]): number => runConformance(given, { cwd: folder, print: (line) => lines.push(line) });

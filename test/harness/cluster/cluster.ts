@@ -13,7 +13,7 @@ import { tableFromWire } from '../../../src/rpc/codec/model.ts';
 import { AdminServiceService, type AllocStatus, type StoreStatus } from '../../../src/rpc/gen/seqsvr/v1/admin.ts';
 import { RouteServiceService } from '../../../src/rpc/gen/seqsvr/v1/seq.ts';
 import { type CertificateFiles, certificateIn, openChannels } from './init-certificates.ts';
-import { MODULES_PROGRAM, NodeProcess, PROGRAM } from './node-process.ts';
+import { NodeProcess, PROGRAM } from './node-process.ts';
 import { freeBasePort, freePorts } from '../ports.ts';
 import type { ProxyRoute } from '../network/proxy.ts';
 import { pause, until } from '../until.ts';
@@ -493,7 +493,7 @@ export class TestCluster {
   static async startWorkers(
     options: Pick<ClusterOptions, 'storeConfig' | 'parentFolder' | 'placeOf'> & { readonly workers: number },
   ): Promise<TestCluster> {
-    const cluster = new TestCluster({ ...options, allocs: 1, program: MODULES_PROGRAM });
+    const cluster = new TestCluster({ ...options, allocs: 1 });
     try {
       await cluster.#layOut({ ...options, allocConfig: { workers: options.workers } });
       const [host, port] = cluster.addressOf('alloc-1').split(':');

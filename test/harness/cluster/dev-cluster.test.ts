@@ -22,7 +22,7 @@ describe('startDevCluster with a launcher', () => {
       setTimeout(() => process.exit(), ${LAUNCHER_LIFE_MS});`;
     const options = { port, folder: '.', launcher: { command: [process.execPath, '-e', launcher, '--'] } };
     const program = `
-      const { startDevCluster } = await import(${JSON.stringify(new URL('./dev-cluster.js', import.meta.url).href)});
+      const { startDevCluster } = await import(${JSON.stringify(new URL('./dev-cluster.ts', import.meta.url).href)});
       await startDevCluster(${JSON.stringify(options)});
       console.log('started');`;
     const test = spawn(process.execPath, [...process.execArgv, '--input-type=module', '-e', program], {

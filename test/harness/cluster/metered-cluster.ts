@@ -2,7 +2,7 @@ import { readFileSync, rmSync } from 'node:fs';
 import { type ClusterOptions, TestCluster } from './cluster.ts';
 import { until } from '../until.ts';
 
-const COLLECTOR = new URL('./collector.js', import.meta.url);
+const COLLECTOR = new URL('./collector.ts', import.meta.url);
 const COLLECT_LIMIT_MS = 30_000;
 export const CALLER_COUNT = 256;
 

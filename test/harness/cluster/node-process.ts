@@ -6,14 +6,8 @@ import { IS_WINDOWS } from '../platform.ts';
 import { projectRoot } from '../project-root.ts';
 import { until } from '../until.ts';
 
-/**
- * The unbundled entry point, which `seqsvr start` and the container image run. A supervisor's workers and the image's
- * health check need this path.
- */
-export const MODULES_PROGRAM = join(projectRoot, 'dist', 'src', 'cli', 'main.js');
-/** CI stages that do not test the unbundled modules set this variable to run the bundle, which takes less CPU time. */
-export const PROGRAM =
-  process.env['SEQSVR_TEST_BUNDLE'] === 'true' ? join(projectRoot, 'dist', 'bundle', 'main.js') : MODULES_PROGRAM;
+/** The source of `seqsvr` and `seqctl`. */
+export const PROGRAM = join(projectRoot, 'src', 'cli', 'main.ts');
 const READY_LIMIT_MS = 30_000;
 /** A process exits by itself at its stop timeout. stop() waits this much longer for it. */
 const EXIT_MARGIN_MS = 5_000;
@@ -43,7 +37,7 @@ export class NodeProcess {
     readonly logFolder: string;
     readonly prefix?: readonly string[];
     readonly env?: Readonly<Record<string, string>>;
-    /** The default is this build's main.js. */
+    /** The default is the source. */
     readonly program?: string;
   }) {
     this.name = options.name;
@@ -57,7 +51,7 @@ export class NodeProcess {
   /** Starts the process, and resolves once it reports that it serves. Each run writes its output to a new log file. */
   async start(): Promise<void> {
     if (this.isRunning) throw new Error(`${this.name} is running already`);
-    if (!existsSync(this.program)) throw new Error(`${this.program} is not there; build first: npm run build`);
+    if (!existsSync(this.program)) throw new Error(`${this.program} is not there`);
     this.#runCount++;
     const log = openSync(this.#logFile, 'w');
     const flags = this.configFiles.flatMap((file) => ['--config', file]);

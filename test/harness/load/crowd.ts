@@ -3,7 +3,7 @@ import { fileURLToPath } from 'node:url';
 import type { CrowdOrder, FirstNumber } from './crowd-client.ts';
 
 const PROCESSES = 4;
-const CLIENT = fileURLToPath(new URL('./crowd-client.js', import.meta.url));
+const CLIENT = fileURLToPath(new URL('./crowd-client.ts', import.meta.url));
 
 /** Lets clients in four processes connect and take one number each. All stay connected until the last has finished. */
 export async function runCrowd(order: Omit<CrowdOrder, 'firstUid'>): Promise<readonly FirstNumber[]> {

@@ -9,7 +9,7 @@ export interface ProxyAnswer {
   readonly error?: string;
 }
 
-// `proxy-main.js PLACE` runs as a separate process in that place's network namespace, and exits with the test. It does
+// `proxy-main.ts PLACE` runs as a separate process in that place's network namespace, and exits with the test. It does
 // not identify the source of a connection, because the packet filter handles directional cuts.
 const proxy = new Proxy({ place: process.argv[2] ?? '', sourceOf: () => '' });
 // Ignore Ctrl-C, which reaches the whole process group. The test decides when this process exits.

@@ -198,7 +198,7 @@ class RemoteProxy {
     const [command, ...args] = [
       ...prefix,
       process.execPath,
-      join(projectRoot, 'dist', 'test', 'harness', 'network', 'proxy-main.js'),
+      join(projectRoot, 'test', 'harness', 'network', 'proxy-main.ts'),
       name,
     ];
     this.#process = spawn(command, args, { stdio: ['ignore', 'inherit', 'inherit', 'ipc'] });

@@ -1,5 +1,5 @@
 import { type Profiler, Session } from 'node:inspector';
-import { basename } from 'node:path';
+import { parse } from 'node:path';
 
 /** The call tree omits functions that take less than this share of their turn. */
 const SHARE_MIN = 0.08;
@@ -79,7 +79,7 @@ function namesOf(
   { isLeaf }: { readonly isLeaf: boolean },
 ): string[] {
   if (!isLeaf && (url === '' || url.startsWith('node:'))) return [];
-  return [url === '' ? functionName : `${basename(url, '.js')}:${functionName}`];
+  return [url === '' ? functionName : `${parse(url).name}:${functionName}`];
 }
 
 /** A chain of functions with the same share takes one line. */

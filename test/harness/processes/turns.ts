@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 import type { Place } from '../cluster/cluster.ts';
 import { until } from '../until.ts';
 
-const METER = new URL('./turn-meter.js', import.meta.url).href;
+const METER = new URL('./turn-meter.ts', import.meta.url).href;
 const REPORT_LIMIT_MS = 120_000;
 
 /** One measurement of a node's event loop. Times are CPU time of the main thread, which only Linux reports. */

@@ -49,7 +49,7 @@ export const NEWEST_RELEASE = PREVIOUS_RELEASE.version;
 /** Data of a lower cluster level is raised to exactly this one, and nodes that do not support it are refused. */
 export const MIGRATED_LEVEL = 3;
 
-/** `npm run compat -- --release VERSION` passes its choice to the suites in this variable. */
+/** `node test/compat/main.ts --release VERSION` passes its choice to the suites in this variable. */
 export const RELEASE_VARIABLE = 'SEQSVR_COMPAT_RELEASE';
 
 /** The time limit for installing and compiling a release. It allows for a slow registry. */

@@ -6,6 +6,7 @@ import type { examineConfig } from '../../../src/config/config.ts';
 import type { keysOf } from '../../../src/config/keys.ts';
 import type { CONFIG_SCHEMAS } from '../../../src/config/schema.ts';
 import type { JSON_SHAPES } from '../interfaces/json-shapes.ts';
+import { projectRoot } from '../project-root.ts';
 
 interface Said {
   readonly code: number;
@@ -24,7 +25,7 @@ export interface Version {
   readonly run: (...args: readonly string[]) => Promise<Said>;
 }
 
-/** The modules that export what `Version` needs, below `dist`. */
+/** The modules that export what `Version` needs. */
 const MODULES = [
   'test/harness/interfaces/commands',
   'test/harness/interfaces/json-shapes',
@@ -41,7 +42,7 @@ interface Exports {
   readonly keysOf: typeof keysOf;
 }
 
-/** Loads the version that is built in `root`: this project or the previous release. */
+/** Loads the version in `root`: this project or the previous release. */
 export async function loadVersion(root: string): Promise<Version> {
   const program: Exports = Object.assign({}, ...(await Promise.all(MODULES.map((name) => importFrom(root, name)))));
   return {
@@ -71,5 +72,6 @@ export async function loadSeqctl(root: string): Promise<Version['run']> {
 }
 
 function importFrom(root: string, name: string): Promise<unknown> {
-  return import(pathToFileURL(join(root, 'dist', `${name}.js`)).href);
+  const file = root === projectRoot ? `${name}.ts` : `dist/${name}.js`;
+  return import(pathToFileURL(join(root, file)).href);
 }

@@ -87,7 +87,7 @@ async function countRows(database: Database, { hasMark }: { hasMark: boolean }):
 
 async function writeThroughCrashes(database: Database, cluster: TestCluster): Promise<void> {
   const settings: WriterSettings = { endpoints: cluster.endpoints, address: database.address };
-  const start = () => fork(new URL('writer.js', import.meta.url), [JSON.stringify(settings)]);
+  const start = () => fork(new URL('writer.ts', import.meta.url), [JSON.stringify(settings)]);
   const writers = Array.from({ length: WRITER_COUNT }, start);
   const endMs = performance.now() + WRITE_LIMIT_MS;
   try {

@@ -24,7 +24,7 @@ export class RemoteRecipes {
     ...args: Parameters<SchemaRecipes[Called]>
   ): Promise<Awaited<ReturnType<SchemaRecipes[Called]>>> {
     const request: Request = { id: ++this.#callCount, name, args };
-    this.#child ??= fork(new URL('schema-process.js', import.meta.url), [this.#moduleUrl]).on(
+    this.#child ??= fork(new URL('schema-process.ts', import.meta.url), [this.#moduleUrl]).on(
       'message',
       (reply: Reply) => this.#waiting.get(reply.id)?.(reply),
     );

@@ -137,7 +137,7 @@ class Writers {
 
   #start(): void {
     const settings = { ...this.#settings, seed: this.#settings.seed * 1_000 + this.#startedCount++ };
-    const child = fork(new URL('writer.js', import.meta.url), [JSON.stringify(settings)]);
+    const child = fork(new URL('writer.ts', import.meta.url), [JSON.stringify(settings)]);
     child.on('message', (messages: WriterMessage[]) => {
       for (const message of messages) this.#receive(message);
       const callers = messages.flatMap((message) => (message.type === 'insert' ? [message.caller] : []));

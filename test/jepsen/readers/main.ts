@@ -107,7 +107,7 @@ function onCluster(run: (cluster: TestCluster, settings: Settings) => Promise<bo
 
 /** Runs a suite of test/clients, which has the toolchains of all client languages and the other databases. */
 async function runClientSuite(name: string): Promise<boolean> {
-  const suites = join(projectRoot, 'dist/test/clients/main.js');
+  const suites = join(projectRoot, 'test/clients/main.ts');
   return spawnSync(process.execPath, [suites, '--suite', name], { stdio: 'inherit' }).status === 0;
 }
 

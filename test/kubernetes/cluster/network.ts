@@ -34,7 +34,7 @@ export class PodNetwork {
   /** Sets up this process's network namespace, which must be new, as the node's. */
   static prepare(): void {
     if (Object.keys(networkInterfaces()).length > 0)
-      throw new Error('this suite needs a network namespace of its own: run it with `npm run test:kubernetes`');
+      throw new Error('this suite needs a network namespace of its own: run it with `node test/kubernetes/main.ts`');
     // Packets for a deleted pod vanish without an answer, which is the harder case for its callers.
     ip([
       'link set lo up',

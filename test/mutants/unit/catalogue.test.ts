@@ -2,7 +2,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import { expect } from 'chai';
 import { MUTANTS } from '../catalogue.ts';
 import { mutate } from '../mutant.ts';
-import { builtPath } from '../workbench.ts';
+import { sourcePath } from '../workbench.ts';
 import { projectRoot } from '../../harness/project-root.ts';
 
 /** Rules that have no mutant, because only real processes can test them. */
@@ -18,10 +18,10 @@ describe('the mutants', () => {
     for (const name of names) expect(name).to.match(/^[a-z0-9]+(-[a-z0-9]+)*$/);
   });
 
-  it('each match the built code exactly once, change it, and name an existing test file', () => {
+  it('each match the source exactly once, change it, and name an existing test file', () => {
     for (const mutant of MUTANTS) {
-      const built = readFileSync(builtPath(projectRoot, mutant), 'utf8');
-      expect(mutate(built, mutant), mutant.name).to.not.equal(built);
+      const source = readFileSync(sourcePath(projectRoot, mutant), 'utf8');
+      expect(mutate(source, mutant), mutant.name).to.not.equal(source);
       expect(existsSync(`${projectRoot}/${mutant.test.file}`), mutant.test.file).to.equal(true);
     }
   });

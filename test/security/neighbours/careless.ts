@@ -15,7 +15,7 @@ import { SeededRandom } from '../../harness/seeded-random.ts';
 import { pause, until } from '../../harness/until.ts';
 
 /**
- * A caller whose calls are valid but wrong, in a process of its own: `careless.js SEED PREFIX ADDRESSES`. It calls
+ * A caller whose calls are valid but wrong, in a process of its own: `careless.ts SEED PREFIX ADDRESSES`. It calls
  * until its parent asks for its counts. It has the lowest priority, so it harms others only through the gateway.
  */
 

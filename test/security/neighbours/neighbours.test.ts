@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import { playNeighbours } from './neighbours.ts';
 
-/** `npm run test:security` plays this for longer, and reports the times. */
+/** `node test/security/main.ts` plays this for longer, and reports the times. */
 describe('a well-behaved caller beside a careless one', function () {
   this.timeout(120_000);
 

@@ -67,7 +67,7 @@ async function makeMistakes(
   addresses: Addresses,
   { seed, durationMs }: { readonly seed: number; readonly durationMs: number },
 ): Promise<Record<string, number>> {
-  const program = fileURLToPath(new URL('careless.js', import.meta.url));
+  const program = fileURLToPath(new URL('careless.ts', import.meta.url));
   const child = fork(program, [String(seed), 'beside', JSON.stringify(addresses)]);
   const failed = once(child, 'exit').then(([code]) =>
     Promise.reject(new Error(`the careless caller ended with ${code}`)),

@@ -3,7 +3,8 @@ import { existsSync, readFileSync } from 'node:fs';
 import { basename } from 'node:path';
 import { expect } from 'chai';
 import { RELEASES } from '../../harness/releases/released.ts';
-import { commandOf, scriptCommandOf } from '../job-process.ts';
+import { commandOf } from '../job-process.ts';
+import { PROGRAMS } from '../programs.ts';
 import { isAt, jobOf, jobsOf } from '../stage.ts';
 import { PLANS, STAGES } from '../table.ts';
 import { testFiles } from '../test-files.ts';
@@ -28,11 +29,14 @@ describe('the table of stages', () => {
     expect(jobOf('unit/cli/dev/dev.test.ts', STAGES)?.name).to.equal('unit/cli/dev/dev');
   });
 
-  it('names only files and scripts that exist', () => {
+  it('names only files and programs that exist', () => {
     const named = jobs.flatMap((job) => job.paths ?? []);
     expect(named.filter((path) => !files.some((file) => isAt(file, path)))).to.deep.equal([]);
-    for (const job of jobs) if (job.type === 'script') expect(() => scriptCommandOf(job.args[0])).not.to.throw();
-    expect(() => scriptCommandOf('docs')).to.throw('must run one Node program');
+    for (const job of jobs) if (job.type === 'script') expect(PROGRAMS).to.have.property(job.args[0]);
+    for (const file of Object.values(PROGRAMS)
+      .flat()
+      .filter((arg) => arg.includes('/')))
+      expect(existsSync(file), file).to.equal(true);
   });
 
   it('runs every shard of a command, every seed, and every scope of the model', () => {
@@ -52,7 +56,7 @@ describe('the table of stages', () => {
         }
       expect(next - 1, command).to.equal(seedCount);
     }
-    const help = execFileSync(process.execPath, ['dist/test/model-checker/main.js', '--help'], { encoding: 'utf8' });
+    const help = execFileSync(process.execPath, ['test/model-checker/main.ts', '--help'], { encoding: 'utf8' });
     const scopes = /one of (.+), or whole/.exec(help)![1]!.split(', ');
     expect(lines).to.include.members(scopes.map((scope) => `model --scope ${scope}`));
   });
@@ -76,14 +80,14 @@ describe('the table of stages', () => {
   });
 
   it('runs each guarded part of the benchmark once', () => {
-    const help = execFileSync(process.execPath, ['dist/test/bench/main.js', '--help'], { encoding: 'utf8' });
+    const help = execFileSync(process.execPath, ['test/bench/main.ts', '--help'], { encoding: 'utf8' });
     const parts = jobs.flatMap(({ name }) => /^bench --guards --only (\S+)/.exec(name)?.[1]?.split(',') ?? []);
     expect(parts).to.have.members(/those of its parts\s+\((.+)\)/.exec(help)![1]!.split(','));
   });
 
   it("keeps all of security, the newest release's programs and the data of every format version in the release", () => {
     const names = PLANS.release.flatMap(jobsOf).map(({ name }) => name);
-    const isRequired = (name: string) => name.startsWith('test:security') || name.includes(RELEASES.at(-1)!.version);
+    const isRequired = (name: string) => name.startsWith('security') || name.includes(RELEASES.at(-1)!.version);
     expect(names).to.include.members(jobs.map(({ name }) => name).filter(isRequired));
     const rows = readFileSync('docs/reference/compatibility.md', 'utf8').matchAll(/^\| .+ \| \d+ \| ([\d.]+) \| `/gm);
     const firstWriters = [...rows]

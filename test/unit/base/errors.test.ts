@@ -60,7 +60,7 @@ describe('errors', () => {
 
   it('matches an error from another copy of the package in SeqError.is(), but no lookalike', async () => {
     const copy: { SeqError: typeof SeqError } = await import(
-      `${new URL('../../../src/base/errors.js', import.meta.url).href}?copy`
+      `${new URL('../../../src/base/errors.ts', import.meta.url).href}?copy`
     );
     const error = new copy.SeqError('TIMEOUT', 'late');
     expect([

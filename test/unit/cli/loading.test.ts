@@ -35,10 +35,10 @@ describe('modules that a command line loads', function () {
 });
 
 async function loadedBy(line: string) {
-  const { code, scripts } = await runListingScripts(join(projectRoot, 'dist/src/cli/main.js'), line);
+  const { code, scripts } = await runListingScripts(join(projectRoot, 'src/cli/main.ts'), line);
   return {
     code,
-    nouns: scripts.flatMap((url) => /\/cli\/([^/]+)\/command\.js$/.exec(url)?.[1] ?? []),
+    nouns: scripts.flatMap((url) => /\/cli\/([^/]+)\/command\.ts$/.exec(url)?.[1] ?? []),
     packages: HEAVY_PACKAGES.filter((name) => scripts.some((url) => url.includes(`/node_modules/${name}/`))),
   };
 }

@@ -18,7 +18,7 @@ describe('a command whose output cannot be written', function () {
     const full = openSync(FULL, 'w');
     try {
       const stdio = stream === 'stdout' ? (['ignore', full, 'pipe'] as const) : (['ignore', 'pipe', full] as const);
-      const main = join(projectRoot, 'dist/src/cli/main.js');
+      const main = join(projectRoot, 'src/cli/main.ts');
       return spawnSync(process.execPath, [main, ...args], { stdio: [...stdio], encoding: 'utf8' });
     } finally {
       closeSync(full);

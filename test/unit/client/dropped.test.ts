@@ -7,8 +7,8 @@ const APPLICATION = `
   import { AsyncLocalStorage } from 'node:async_hooks';
   import { subscribe } from 'node:diagnostics_channel';
   import { setTimeout as sleep } from 'node:timers/promises';
-  import { SeqClient } from 'seqsvr/client';
-  import { backgroundClock } from './dist/src/base/clock.js';
+  import { SeqClient } from './src/client/client.ts';
+  import { backgroundClock } from './src/base/clock.ts';
 
   const { after } = backgroundClock;
   backgroundClock.after = (ms, fire) => after(ms / 1000, fire);

@@ -76,10 +76,7 @@ describe('the console overview', () => {
   it('references only runbooks that are bundled with the console', () => {
     const read = (path: string): string => readFileSync(join(projectRoot, path), 'utf8');
     const named = new Set(read('src/console/overview.ts').match(/Seqsvr\w+/g));
-    expect(read('dist/src/console/page/runbooks.txt').match(/(?<=^### )\w+/gm)).to.include.members([
-      ...named,
-      'SeqsvrNoLeader',
-    ]);
+    expect(read('docs/runbooks.md').match(/(?<=^### )\w+/gm)).to.include.members([...named, 'SeqsvrNoLeader']);
   });
 
   it('reports lost redundancy of AllocSvrs, but not for a cluster that never had any', async () => {

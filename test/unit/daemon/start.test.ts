@@ -7,7 +7,7 @@ import { expect } from 'chai';
 import { freePorts } from '../../harness/ports.ts';
 import { projectRoot } from '../../harness/project-root.ts';
 
-const MAIN = join(projectRoot, 'dist/src/cli/main.js');
+const MAIN = join(projectRoot, 'src/cli/main.ts');
 
 describe('seqsvr start with config warnings', () => {
   const folder = mkdtempSync(join(tmpdir(), 'seqsvr-start-'));

@@ -235,8 +235,8 @@ describe('tracing spans', function () {
   it('are exported when Node is started with --import deploy/tracing.mjs', () => {
     const program = `
       import { trace } from '@opentelemetry/api';
-      import { SeqClient } from './dist/src/client/client.js';
-      import { MemorySeqServer } from './dist/src/client/testing.js';
+      import { SeqClient } from './src/client/client.ts';
+      import { MemorySeqServer } from './src/client/testing.ts';
       const server = await MemorySeqServer.start();
       const client = await SeqClient.connect({ endpoints: [server.address] });
       // One root in ten is sampled.

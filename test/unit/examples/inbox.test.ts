@@ -6,6 +6,7 @@ import { Device, parsePage, toJson } from '../../../examples/inbox-sync/device.t
 import { inboxesOf } from '../../../examples/inbox-sync/inbox.ts';
 import type { Message, Store } from '../../../examples/inbox-sync/store.ts';
 import { violation } from '../../harness/violation.ts';
+import '../../harness/built-package.ts';
 
 const message = (id: string, seq: bigint): Message => ({ id, type: 'text', seq, place: seq, text: id });
 

@@ -130,8 +130,8 @@ describe('/debug of an admin port without TLS', () => {
     const script = `
       import { text } from 'node:stream/consumers';
       const { Profiler } = await import(
-        '${pathToFileURL(join(projectRoot, 'dist/src/telemetry/debug-handler.js')).href}');
-      const { systemClock: clock } = await import('${pathToFileURL(join(projectRoot, 'dist/src/base/clock.js')).href}');
+        '${pathToFileURL(join(projectRoot, 'src/telemetry/debug-handler.ts')).href}');
+      const { systemClock: clock } = await import('${pathToFileURL(join(projectRoot, 'src/base/clock.ts')).href}');
       const profiler = new Profiler({ clock });
       const snapshot = profiler.heapSnapshot({ maxMb: 100 });
       let refusal = '';

@@ -1,4 +1,4 @@
-# Copied from deploy/prometheus by scripts/chart-copies.mjs.
+# Copied from deploy/prometheus by scripts/chart-copies.ts.
 # Alerts on seqsvr's own metrics (docs/operations/monitoring.md). Load recording.yml too. severity is critical
 # (numbers do not flow, or may be wrong: wake somebody), warning (look at it today) or info. runbook_url is a place in
 # this package: put the address in front of it at which your people read it. Give the targets of each cluster their own

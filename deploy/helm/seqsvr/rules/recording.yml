@@ -1,4 +1,4 @@
-# Copied from deploy/prometheus by scripts/chart-copies.mjs.
+# Copied from deploy/prometheus by scripts/chart-copies.ts.
 # What dashboards and alerts ask again and again, computed once. Scrape StoreSvrs as job="seqsvr-store" and AllocSvrs as
 # job="seqsvr-alloc", and gateways as job="seqsvr-gateway". The label `set` on the targets must differ for each cluster.
 groups:

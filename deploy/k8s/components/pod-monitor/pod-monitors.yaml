@@ -1,4 +1,4 @@
-# Generated from deploy/helm/seqsvr by scripts/chart-copies.mjs.
+# Generated from deploy/helm/seqsvr by scripts/chart-copies.ts.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:

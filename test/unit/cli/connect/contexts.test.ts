@@ -62,7 +62,7 @@ describe('contexts', () => {
     if (process.getuid?.() !== 0) skip(this, 'switching to another user needs root');
     write('contexts: {}\n');
     chmodSync(home, 0o700);
-    const module = new URL('../../../../src/cli/connect/contexts.js', import.meta.url).href;
+    const module = new URL('../../../../src/cli/connect/contexts.ts', import.meta.url).href;
     const program =
       `import { contextFile, readContexts } from '${module}'; process.setuid(54321); ` +
       'console.log(JSON.stringify([contextFile({}), readContexts(contextFile())]))';

@@ -71,7 +71,7 @@ describe('data directory of seqsvr dev', () => {
     chmodSync(root, 0o755);
     chmodSync(sealed, 0o555);
     // Root may write anywhere, so a child process gives up its rights first.
-    const module = new URL('../../../../src/cli/dev/data-dir.js', import.meta.url).href;
+    const module = new URL('../../../../src/cli/dev/data-dir.ts', import.meta.url).href;
     const program = `import { checkDataDir } from '${module}';
       if (process.getuid() === 0) process.setuid(54321);
       checkDataDir(process.argv[1]);`;

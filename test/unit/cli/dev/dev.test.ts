@@ -11,7 +11,7 @@ import { untilTrue } from '../../../harness/until.ts';
 import { skip } from '../../../harness/skip.ts';
 
 /** The compiled program: what users run, and what the supervisor gives to its children. */
-const MAIN = resolve('dist/src/cli/main.js');
+const MAIN = resolve('src/cli/main.ts');
 
 describe('seqsvr dev', function () {
   this.timeout(120_000);

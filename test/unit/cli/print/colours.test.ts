@@ -19,7 +19,7 @@ describe('coloured output', () => {
   it('is off for JSON', () => expect(inColour('{ "health": "healthy" }', paint)).to.equal('{ "health": "healthy" }'));
 
   it('is disabled when stdout is not a terminal, unless FORCE_COLOR is set', () => {
-    const module = pathToFileURL(join(projectRoot, 'dist', 'src', 'cli', 'print', 'output.js'));
+    const module = pathToFileURL(join(projectRoot, 'src', 'cli', 'print', 'output.ts'));
     const said = (env: NodeJS.ProcessEnv): string =>
       spawnSync(
         process.execPath,

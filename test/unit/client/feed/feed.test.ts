@@ -146,15 +146,13 @@ describe('client/feed', () => {
       const { AsyncLocalStorage } = require('node:async_hooks');
       const tenants = new AsyncLocalStorage();
       tenants.run('acme', () => {
-        const { CallbackQueue } = require(process.argv[1] + '/client/feed/callback-queue.js');
-        const { systemClock: clock } = require(process.argv[1] + '/base/clock.js');
+        const { CallbackQueue } = require(process.argv[1] + '/client/feed/callback-queue.ts');
+        const { systemClock: clock } = require(process.argv[1] + '/base/clock.ts');
         const call = async () => [tenants.getStore() ?? 'nobody'];
         const queue = new CallbackQueue({ name: 'read', clock, concurrency: 1, batchMax: 1, timeoutMs: 60000, call });
         queue.run({ key: 'a' }, new AbortController().signal).then(console.log);
       });`;
-    expect((await runProgram([process.execPath, '-e', program, join(projectRoot, 'dist/src')])).trim()).to.equal(
-      'nobody',
-    );
+    expect((await runProgram([process.execPath, '-e', program, join(projectRoot, 'src')])).trim()).to.equal('nobody');
   });
 
   scenario('accepts integers as cursors, and no cursor from a new device', async ({ a, write }) => {

@@ -178,7 +178,7 @@ describe('client/writing/transaction', () => {
     });
 
     it('is inherited in another copy of the package, as bundlers make', async () => {
-      const copy = await import(new URL('../../../../src/client/writing/scope.js?copy', import.meta.url).href);
+      const copy = await import(new URL('../../../../src/client/writing/scope.ts?copy', import.meta.url).href);
       const scopes = new copy.Scopes();
       expect(await transaction(() => scopes.open(scopes.inherited, 'plain').attempts)).to.have.length(1);
     });

@@ -354,7 +354,7 @@ describe('client/writing/writer', () => {
     });
 
     it('is recognised from another copy of the package', async () => {
-      const path = '../../../../src/client/errors.js?copy';
+      const path = '../../../../src/client/errors.ts?copy';
       const copy = (await import(path)) as { RolledBack: typeof RolledBack };
       expect(copy.RolledBack).not.to.equal(RolledBack);
       expect(await cluster.after(writeMany([1], () => Promise.reject(new copy.RolledBack(cause))))).to.equal(cause);

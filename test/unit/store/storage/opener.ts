@@ -1,5 +1,4 @@
 import { type ChildProcess, fork } from 'node:child_process';
-import { fileURLToPath } from 'node:url';
 import type { Answer } from './open-worker.ts';
 
 /** Opens directories in another process, and starts that again when a damaged one ended it. */
@@ -26,10 +25,6 @@ export class Opener {
   }
 }
 
-/** Runs from source and from dist alike. */
 function start(): ChildProcess {
-  const path = fileURLToPath(
-    new URL(import.meta.url.endsWith('.ts') ? 'open-worker.ts' : 'open-worker.js', import.meta.url),
-  );
-  return fork(path, { stdio: ['ignore', 'ignore', 'ignore', 'ipc'] });
+  return fork(new URL('open-worker.ts', import.meta.url), { stdio: ['ignore', 'ignore', 'ignore', 'ipc'] });
 }

@@ -1,7 +1,6 @@
-// Bundles the built program, which otherwise spends most of a short command on finding and loading hundreds of modules.
+// Bundles the program, which otherwise spends most of a short command on finding and loading hundreds of modules.
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { cp } from 'node:fs/promises';
-import { join, resolve } from 'node:path';
+import { join } from 'node:path';
 import { build } from 'esbuild';
 
 /**
@@ -19,11 +18,11 @@ const NOT_BUNDLED = [
 ];
 
 /** Writes the programs, their chunks and the licences of the bundled packages into `dist/bundle`. */
-export async function bundleProgram(dist) {
-  const folder = resolve(dist, 'bundle');
+export async function bundleProgram(root: string): Promise<void> {
+  const folder = join(root, 'dist', 'bundle');
   rmSync(folder, { recursive: true, force: true });
   const { metafile } = await build({
-    entryPoints: ['main.js', 'report-death.js', 'check-restore.js'].map((file) => resolve(dist, 'src', 'cli', file)),
+    entryPoints: ['main', 'report-death', 'check-restore'].map((name) => join(root, 'src', 'cli', `${name}.ts`)),
     outdir: folder,
     // Under `npm start`, the dev cluster finds the program at `../main.js`, and the console finds its files at `page/`.
     chunkNames: 'chunks/[name]-[hash]',
@@ -40,23 +39,22 @@ export async function bundleProgram(dist) {
     metafile: true,
     logLevel: 'error',
   });
-  await cp(join(dist, 'src', 'console', 'page'), join(folder, 'chunks', 'page'), { recursive: true });
   const notices = [...packagesIn(metafile.inputs)].map(([path, files]) => noticeOf(path, files));
   writeFileSync(join(folder, 'LICENSES.txt'), notices.join('\n'));
 }
 
 /** Maps the folder of each bundled package to its bundled files. */
-function packagesIn(inputs) {
-  const packages = new Map();
+function packagesIn(inputs: object): Map<string, string[]> {
+  const packages = new Map<string, string[]>();
   for (const input of Object.keys(inputs)) {
     const [path] = /^.*node_modules\/(?:@[^/]+\/)?[^/]+/.exec(input) ?? [];
-    if (path !== undefined) packages.set(path, [...(packages.get(path) ?? []), input]);
+    if (path !== undefined) packages.getOrInsert(path, []).push(input);
   }
   return packages;
 }
 
 /** Joins a package's licence file and the notices at the top of its files, which esbuild removes. */
-function noticeOf(path, files) {
+function noticeOf(path: string, files: readonly string[]): string {
   const { name, version } = JSON.parse(readFileSync(join(path, 'package.json'), 'utf8'));
   const header = /^\/\/ Copyright .*(?:\n\/\/.*)*|(?<=^ \* )Copyright [^*\n]+/gm;
   const headers = files.flatMap((file) => readFileSync(file, 'utf8').match(header) ?? []);

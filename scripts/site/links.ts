@@ -4,13 +4,10 @@ import { join, relative } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
 
 /** Returns `PAGE: LINK` for each link to a missing file or anchor. */
-export function brokenLinksIn(site) {
-  const anchors = new Map();
-  const anchorsOf = (file) => {
-    if (!anchors.has(file)) anchors.set(file, new Set(valuesOf('id', file)));
-    return anchors.get(file);
-  };
-  const isBroken = (link, page) => {
+export function brokenLinksIn(site: string): string[] {
+  const anchors = new Map<string, Set<string>>();
+  const anchorsOf = (file: string) => anchors.getOrInsertComputed(file, () => new Set(valuesOf('id', file)));
+  const isBroken = (link: string, page: string): boolean => {
     const url = new URL(link, pathToFileURL(page));
     if (url.protocol !== 'file:') return false;
     const file = join(fileURLToPath(url), url.pathname.endsWith('/') ? 'index.html' : '');
@@ -18,7 +15,9 @@ export function brokenLinksIn(site) {
     return url.hash !== '' && file.endsWith('.html') && !anchorsOf(file).has(decodeURIComponent(url.hash.slice(1)));
   };
   // The page for errors has absolute links, because it answers at any address.
-  const pages = readdirSync(site, { recursive: true }).filter((name) => name.endsWith('.html') && name !== '404.html');
+  const pages = readdirSync(site, { recursive: true, encoding: 'utf8' }).filter(
+    (name) => name.endsWith('.html') && name !== '404.html',
+  );
   return pages.flatMap((name) => {
     const page = join(site, name);
     const links = [...new Set(valuesOf('(?:href|src)', page))];
@@ -26,8 +25,10 @@ export function brokenLinksIn(site) {
   });
 }
 
-function valuesOf(attribute, file) {
+function valuesOf(attribute: string, file: string): string[] {
   const markup = readFileSync(file, 'utf8').replaceAll(/(<script[^>]*>).*?<\/script>/gs, '$1');
   const found = markup.matchAll(new RegExp(`<[^<>]*?\\s${attribute}="([^"]*)"`, 'g'));
-  return [...found].map(([, value]) => value.replaceAll('&lt;', '<').replaceAll('&gt;', '>').replaceAll('&amp;', '&'));
+  return [...found].map(([, value = '']) =>
+    value.replaceAll('&lt;', '<').replaceAll('&gt;', '>').replaceAll('&amp;', '&'),
+  );
 }

@@ -6,18 +6,20 @@ const SECTION = /^[A-Z]+$/;
 const COMMENT_INDENT = '    ';
 
 /** Returns the page, and the public names that have no comment. */
-export function goReference(text) {
+export function goReference(text: string): { page: string; undocumented: string[] } {
   const lines = ['# Go API reference', ''];
-  const undocumented = [];
-  const [introduction, ...entries] = text.replace(/^package .*\n/, '').split(/\n(?=func |type |const |var |[A-Z]+\n)/);
+  const undocumented: string[] = [];
+  const [introduction = '', ...entries] = text
+    .replace(/^package .*\n/, '')
+    .split(/\n(?=func |type |const |var |[A-Z]+\n)/);
   lines.push(escaped(introduction.trim()), '');
   for (const entry of entries) {
-    const [first, ...rest] = entry.trim().split('\n');
+    const [first = '', ...rest] = entry.trim().split('\n');
     if (SECTION.test(first)) {
       lines.push(`## ${first[0]}${first.slice(1).toLowerCase()}`, '');
       continue;
     }
-    const [, receiver, functionName, typeName, valueName] = DECLARATION.exec(first);
+    const [, receiver, functionName, typeName, valueName] = DECLARATION.exec(first) ?? [];
     const name = [receiver, functionName ?? typeName ?? valueName].filter(Boolean).join('.');
     const commentAt = [...rest, COMMENT_INDENT].findIndex((line) => line.startsWith(COMMENT_INDENT));
     const [code, comment] = [[first, ...rest.slice(0, commentAt)], rest.slice(commentAt)];
@@ -30,10 +32,10 @@ export function goReference(text) {
 }
 
 /** A group of constants or variables may have a comment for each instead of one for all. */
-function undocumentedIn(group) {
-  return group.flatMap((line, at) => (/^\t[A-Z]/.test(line) && !group[at - 1].startsWith('\t//') ? line.trim() : []));
+function undocumentedIn(group: readonly string[]): string[] {
+  return group.flatMap((line, at) => (/^\t[A-Z]/.test(line) && !group[at - 1]?.startsWith('\t//') ? line.trim() : []));
 }
 
-function escaped(prose) {
+function escaped(prose: string): string {
   return prose.replaceAll(/[*_[\]]/g, String.raw`\$&`).replaceAll('<', '&lt;');
 }

@@ -1,9 +1,9 @@
-// `npm run docs:api` generates the API references in dist/api: Node's at the top, and the others in their folders.
+// `node scripts/api-docs.ts` generates the API references in dist/api: Node's at the top, and the others in their folders.
 // It fails on a public type, function or method without a comment, and on a comment's link to a missing name.
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { delimiter, join, resolve } from 'node:path';
-import { goReference } from './site/go-reference.mjs';
-import { run, runNpm, runPython } from './site/tools.mjs';
+import { goReference } from './site/go-reference.ts';
+import { run, runNpm, runPython } from './site/tools.ts';
 
 export const API_FOLDER = join('dist', 'api');
 /** TypeDoc needs an older TypeScript than ours, so npm fetches both just for this command. */
@@ -24,11 +24,13 @@ const LIBRARIES = [
   { name: 'Java', programs: ['mvn', 'javadoc'], generate: generateJava },
 ];
 
+if (import.meta.main) makeApiDocs();
+
 /**
  * Must run in the project folder with the dependencies installed. A library whose programs are missing is skipped,
  * unless `needsAll` is set. Throws with the problems of the first library that has any.
  */
-export function makeApiDocs({ needsAll = false } = {}) {
+export function makeApiDocs({ needsAll = false } = {}): void {
   for (const { name, programs, generate } of LIBRARIES) {
     const missing = programs.filter((program) => !isInstalled(program));
     if (missing.length > 0 && needsAll) throw new Error(`the reference for ${name} needs ${missing.join(' and ')}`);
@@ -36,8 +38,8 @@ export function makeApiDocs({ needsAll = false } = {}) {
   }
 }
 
-function generateNode() {
-  const each = (flag, values) => values.flatMap((value) => [flag, value]);
+function generateNode(): string {
+  const each = (flag: string, values: string[]) => values.flatMap((value) => [flag, value]);
   runNpm([
     'exec',
     '--yes',
@@ -55,14 +57,14 @@ function generateNode() {
   return join(API_FOLDER, 'index.html');
 }
 
-function generatePython() {
+function generatePython(): string {
   const [out, library] = [join(API_FOLDER, 'python'), [resolve('clients', 'python')]];
   requireNone('Python', runPython([join('scripts', 'site', 'undocumented.py')], library).stdout.split('\n'));
   runPython(['-m', 'pdoc', '--no-show-source', '--output-directory', out, 'seqsvr', 'seqsvr.asyncio'], library);
   return join(out, 'index.html');
 }
 
-function generateGo() {
+function generateGo(): string {
   const { page, undocumented } = goReference(run('go', ['doc', '-all', '.'], { cwd: join('clients', 'go') }).stdout);
   requireNone('Go', undocumented);
   const file = join(API_FOLDER, 'go', 'README.md');
@@ -71,7 +73,7 @@ function generateGo() {
   return file;
 }
 
-function generateJava() {
+function generateJava(): string {
   const [out, jars] = [join(API_FOLDER, 'java'), resolve(API_FOLDER, 'class-path.txt')];
   const goal = ['dependency:build-classpath', `-Dmdep.outputFile=${jars}`, '-Dmdep.includeScope=compile'];
   run('mvn', ['-B', '-q', '-f', join('clients', 'java'), ...goal]);
@@ -94,12 +96,12 @@ function generateJava() {
   return join(out, 'index.html');
 }
 
-function requireNone(library, problems) {
+function requireNone(library: string, problems: readonly string[]): void {
   const lines = problems.filter((line) => line !== '');
   if (lines.length > 0) throw new Error(`the ${library} library has undocumented names:\n${lines.join('\n')}`);
 }
 
-function isInstalled(program) {
+function isInstalled(program: string): boolean {
   const folders = (process.env['PATH'] ?? '').split(delimiter);
   return folders.some((folder) => ['', '.exe'].some((ending) => existsSync(join(folder, `${program}${ending}`))));
 }

@@ -1,6 +1,6 @@
 // Echoes a message over loopback on two threads, and prints the time of a round trip as JSON. See slowdown.ts.
 import { once } from 'node:events';
-import { connect, createServer } from 'node:net';
+import { type AddressInfo, connect, createServer } from 'node:net';
 import { isMainThread, parentPort, Worker } from 'node:worker_threads';
 
 /** The time limits of the tests assume two cores, so a machine with fewer counts as slower. */
@@ -27,8 +27,8 @@ async function measure() {
 async function echo() {
   const server = createServer({ noDelay: true }, (accepted) => accepted.pipe(accepted)).listen(0, '127.0.0.1');
   await once(server, 'listening');
-  const socket = connect({ host: '127.0.0.1', port: server.address().port, noDelay: true });
-  const travel = async (count) => {
+  const socket = connect({ host: '127.0.0.1', port: (server.address() as AddressInfo).port, noDelay: true });
+  const travel = async (count: number) => {
     let longestMs = 0;
     for (let trip = 0; trip < count; trip++) {
       const startMs = performance.now();
@@ -36,9 +36,9 @@ async function echo() {
       await once(socket, 'data');
       longestMs = Math.max(longestMs, performance.now() - startMs);
     }
-    parentPort.postMessage(longestMs);
+    parentPort!.postMessage(longestMs);
   };
   await travel(WARM_UP_TRIPS);
-  await once(parentPort, 'message');
+  await once(parentPort!, 'message');
   await travel(MEASURED_TRIPS);
 }

@@ -1,17 +1,27 @@
 // Generates the reference pages from tables in the source. `--check` only verifies that they are up to date.
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
-import { ERRORS } from '../dist/src/base/errors.js';
-import { loadNoun, NOUNS } from '../dist/src/cli/command-tree.js';
-import { subcommandsOf } from '../dist/src/cli/command.js';
-import { runProgram } from '../dist/src/cli/program.js';
-import { SETTINGS_CHARS_MAX } from '../dist/src/config/document.js';
-import { CONFIG_SCHEMAS } from '../dist/src/config/schema.js';
-import { JSON_SHAPES } from '../dist/test/harness/interfaces/json-shapes.js';
-import { ALLOC_EVENT_DOCS, AUDIT_EVENT_DOCS, LINE_DOCS, STORE_EVENT_DOCS } from '../dist/src/daemon/log-lines.js';
-import { ALLOC_LEVELS } from '../dist/src/daemon/alloc.js';
-import { STORE_LEVELS } from '../dist/src/daemon/store.js';
-import { OPENAPI } from '../dist/src/gateway/http/openapi.js';
+import { z } from 'zod';
+import { ERRORS } from '../src/base/errors.ts';
+import { loadNoun, NOUNS } from '../src/cli/command-tree.ts';
+import { subcommandsOf } from '../src/cli/command.ts';
+import { runProgram } from '../src/cli/program.ts';
+import { SETTINGS_CHARS_MAX } from '../src/config/document.ts';
+import { CONFIG_SCHEMAS } from '../src/config/schema.ts';
+import { JSON_SHAPES } from '../test/harness/interfaces/json-shapes.ts';
+import type { Shape } from '../test/harness/interfaces/shape.ts';
+import { ALLOC_EVENT_DOCS, AUDIT_EVENT_DOCS, LINE_DOCS, STORE_EVENT_DOCS } from '../src/daemon/log-lines.ts';
+import { ALLOC_LEVELS } from '../src/daemon/alloc.ts';
+import { STORE_LEVELS } from '../src/daemon/store.ts';
+import { OPENAPI } from '../src/gateway/http/openapi.ts';
+
+interface EventDoc {
+  readonly when: string;
+  readonly fields: readonly PropertyKey[];
+}
+
+/** A row in a table of config keys. */
+type Key = Readonly<Record<'key' | 'type' | 'range' | 'fallback' | 'description', string>>;
 
 /** Each page, with its source file and the function that renders it. */
 const PAGES = [
@@ -31,7 +41,7 @@ const PAGES = [
 ];
 
 /** Many keys are names, so the config reference states their rule once. */
-const NAME_RANGE = keysOf(CONFIG_SCHEMAS.store, '').find(({ key }) => key === 'name').range;
+const NAME_RANGE = keysOf(CONFIG_SCHEMAS.store, '').find(({ key }) => key === 'name')?.range;
 
 const isCheck = process.argv.includes('--check');
 for (const { page, source, text } of PAGES) {
@@ -40,13 +50,13 @@ for (const { page, source, text } of PAGES) {
   if (existsSync(path) && readFileSync(path, 'utf8') === wanted) continue;
   if (!isCheck) writeFileSync(path, wanted);
   else {
-    console.error(`${page} is out of date with ${source}; run npm run docs`);
+    console.error(`${page} is out of date with ${source}; run node scripts/docs.ts`);
     process.exitCode = 1;
   }
 }
 
 /** Splits a file of the mark as its command-line client would, except that only the end of a line ends a statement. */
-function statementsOf(source) {
+function statementsOf(source: string): string {
   const statements = [];
   const quote = source.includes('mysql') ? '"' : '$$';
   let [delimiter, open] = [';', ''];
@@ -62,10 +72,10 @@ function statementsOf(source) {
   return `${JSON.stringify(statements, null, 2)}\n`;
 }
 
-function errorsPage() {
+function errorsPage(): string {
   return `# Errors
 
-Generated from \`src/base/errors.ts\` by \`npm run docs\`. The same codes appear in the client (\`SeqError.code\`), \
+Generated from \`src/base/errors.ts\` by \`node scripts/docs.ts\`. The same codes appear in the client (\`SeqError.code\`), \
 on the wire
 (in the trailer \`seqsvr-error-bin\`) and in the CLI.
 
@@ -77,12 +87,12 @@ is never definite. Retrying \`next\` is safe after any error: a lost reply cause
 ${Object.entries(ERRORS).map(errorSection).join('\n')}`;
 }
 
-function errorSection([code, { definite, retryable, doc }]) {
+function errorSection([code, { definite, retryable, doc }]: [string, (typeof ERRORS)[keyof typeof ERRORS]]): string {
   const traits = `${definite ? 'Definite' : 'Indefinite'}, ${retryable ? 'retryable' : 'not retryable'}`;
   return `## ${code}\n\n*${traits}.* ${doc}\n`;
 }
 
-async function commandsPage() {
+async function commandsPage(): Promise<string> {
   // The help depends on the width of the terminal, and shows variables as defaults.
   process.stdout.columns = 120;
   for (const name of Object.keys(process.env)) if (name.startsWith('SEQSVR_')) delete process.env[name];
@@ -97,7 +107,7 @@ async function commandsPage() {
   }
   return `# Commands
 
-Generated from each command's \`--help\` by \`npm run docs\`. \`seqctl\` and \`seqsvr\` are the same program.
+Generated from each command's \`--help\` by \`node scripts/docs.ts\`. \`seqctl\` and \`seqsvr\` are the same program.
 Run a command with \`--help\` for examples.
 See also the [exit codes](#exit-codes-of-commands), and [contexts and the JSON output](#output-for-programs).
 
@@ -125,7 +135,7 @@ ${outputSection()}`;
 }
 
 /** Returns the paragraphs of help for the flags that many commands have in common. */
-async function sharedFlags() {
+async function sharedFlags(): Promise<string[]> {
   const common = (await helpOf(['cluster', 'status'])).filter((part) => /^(Connection|Output|General):/.test(part));
   return [
     ...common,
@@ -137,23 +147,25 @@ async function sharedFlags() {
 }
 
 /** Collects some flags of a command's help under a title. */
-async function paragraphOf(title, path, flags) {
+async function paragraphOf(title: string, path: string[], flags: string[]): Promise<string> {
   const entries = (await helpOf(path)).flatMap(entriesOf);
   return [title, ...entries.filter((entry) => flags.includes(flagOf(entry)))].join('\n');
 }
 
 /** A group's help repeats that of its subcommands, so the page only links to them. */
-async function groupText(noun, subcommands) {
+async function groupText(noun: string, subcommands: readonly string[]): Promise<string> {
   const [, description] = await helpOf([noun]);
   const links = subcommands.map((subcommand) => `[${subcommand}](#${noun}-${subcommand})`);
   return `${description}:\n${links.join(',\n')}.`;
 }
 
 /** Renders a command's help. A flag that reads exactly as in the paragraphs `shared` is only named. */
-async function commandText(path, shared) {
+async function commandText(path: string[], shared: string[]): Promise<string> {
   const known = new Set(shared.flatMap(entriesOf).map(withoutSpaces));
-  const isShared = (entry) => known.has(withoutSpaces(entry));
-  const [, longTimeout] = entriesOf(shared.find((part) => part.startsWith('Long timeout:'))).map(withoutSpaces);
+  const isShared = (entry: string) => known.has(withoutSpaces(entry));
+  const [, longTimeout = ''] = entriesOf(shared.find((part) => part.startsWith('Long timeout:')) ?? '').map(
+    withoutSpaces,
+  );
   const parts = [];
   const names = [];
   for (const part of await helpOf(path)) {
@@ -172,23 +184,23 @@ async function commandText(path, shared) {
 }
 
 /** Splits a paragraph of help before each flag. The continuation lines of a flag are indented further. */
-function entriesOf(part) {
+function entriesOf(part: string): string[] {
   return part.split(/\n(?= {2,6}-)/);
 }
 
-function flagOf(entry) {
-  return /^ +(?:-\w, )?(--[\w-]+)/.exec(entry)?.[1];
+function flagOf(entry: string): string {
+  return /^ +(?:-\w, )?(--[\w-]+)/.exec(entry)?.[1] ?? '';
 }
 
 /** The same flag wraps differently in each command. */
-function withoutSpaces(text) {
+function withoutSpaces(text: string): string {
   return text.replaceAll(/\s/g, '');
 }
 
 /** Returns the paragraphs of a command's help. */
-async function helpOf(path) {
+async function helpOf(path: string[]): Promise<string[]> {
   let help = '';
-  const output = { out: (text) => (help += text), talk: console.error };
+  const output = { out: (text: string) => (help += text), talk: console.error };
   if ((await runProgram([...path, '--help'], { name: 'seqctl', output })) !== 0)
     throw new Error(`${path.join(' ')} --help failed`);
   // The page says once what these tags repeat for most flags.
@@ -198,7 +210,7 @@ async function helpOf(path) {
     .split('\n\n');
 }
 
-function outputSection() {
+function outputSection(): string {
   const seen = new Map();
   const kinds = Object.entries(JSON_SHAPES).map(
     ([kind, shape]) => `${kind}: ${shapeText(shape, { path: kind, seen })}`,
@@ -272,10 +284,14 @@ ${kinds.join('\n\n')}
 }
 
 /** Renders a shape as JSON without quotes. `seen` has the path of each object so far, which a repetition names. */
-function shapeText(shape, { path, seen, indent = '' }) {
+function shapeText(
+  shape: Shape,
+  { path, seen, indent = '' }: { path: string; seen: Map<Shape, string>; indent?: string },
+): string {
   if (typeof shape === 'string') return shape;
   if (Array.isArray(shape)) return `[${shapeText(shape[0], { path: `${path}[]`, seen, indent })}]`;
-  if (seen.has(shape)) return seen.get(shape);
+  const earlier = seen.get(shape);
+  if (earlier !== undefined) return earlier;
   seen.set(shape, path);
   const inner = `${indent}  `;
   const fields = Object.entries(shape).map(([key, part]) => {
@@ -286,10 +302,10 @@ function shapeText(shape, { path, seen, indent = '' }) {
   return line.length + indent.length <= 120 && !line.includes('\n') ? line : `{\n${fields.join('\n')}\n${indent}}`;
 }
 
-function eventsPage() {
+function eventsPage(): string {
   return `# Events of the log
 
-Generated from \`src/daemon/log-lines.ts\` by \`npm run docs\`.
+Generated from \`src/daemon/log-lines.ts\` by \`node scripts/docs.ts\`.
 
 A node writes one JSON line to stderr for each change of state; it does not log ordinary calls. \
 Every line has \`level\`,
@@ -331,22 +347,22 @@ ${lineTable(LINE_DOCS.supervisor)}
 }
 
 /** Renders log lines whose entries include their log level. */
-function lineTable(lines) {
+function lineTable(lines: Readonly<Record<string, EventDoc & { readonly level: string }>>): string {
   return eventTable(lines, Object.fromEntries(Object.entries(lines).map(([event, { level }]) => [event, level])));
 }
 
-function eventTable(docs, levels) {
+function eventTable(docs: Readonly<Record<string, EventDoc>>, levels: Readonly<Record<string, string>>): string {
   const rows = Object.entries(docs).map(
     ([event, { when, fields }]) =>
-      `| \`${event}\` | ${levels[event] ?? 'info'} | ${when} | ${fields.map((field) => `\`${field}\``).join(', ')} |`,
+      `| \`${event}\` | ${levels[event] ?? 'info'} | ${when} | ${fields.map((field) => `\`${String(field)}\``).join(', ')} |`,
   );
   return ['| event | level | when | fields |', '|---|---|---|---|', ...rows].join('\n');
 }
 
-function configPage() {
+function configPage(): string {
   return `# Configuration files
 
-Generated from the schemas in \`src/config/schema.ts\` by \`npm run docs\`. Each process has one YAML file:
+Generated from the schemas in \`src/config/schema.ts\` by \`node scripts/docs.ts\`. Each process has one YAML file:
 \`seqsvr start --config FILE\`. Start from the annotated examples [store.yaml](../../deploy/config/store.yaml) and
 [alloc.yaml](../../deploy/config/alloc.yaml).
 
@@ -395,20 +411,20 @@ ${keyTable(
 }
 
 /** Renders an AllocSvr's keys. A key that reads exactly as a store's is only named. */
-function allocKeys() {
+function allocKeys(): string {
   const ofStore = new Set(keysOf(CONFIG_SCHEMAS.store, '').map((row) => JSON.stringify(row)));
-  const isShared = (row) => ofStore.has(JSON.stringify(row));
+  const isShared = (row: Key) => ofStore.has(JSON.stringify(row));
   const keys = keysOf(CONFIG_SCHEMAS.alloc, '');
   const names = keys.filter(isShared).map(({ key }) => `\`${key}\``);
   const own = keys.filter((row) => !isShared(row));
   return `It also takes these keys of a store: ${names.join(', ')}.\n\n${tableOf(own)}`;
 }
 
-function keyTable(schema) {
+function keyTable(schema: z.ZodObject): string {
   return tableOf(keysOf(schema, ''));
 }
 
-function tableOf(keys) {
+function tableOf(keys: readonly Key[]): string {
   const rows = keys.map(
     ({ key, type, range, fallback, description }) =>
       `| \`${key}\` | ${type} | ${range === NAME_RANGE ? '' : range} | ${fallback} | ${description} |`,
@@ -417,8 +433,8 @@ function tableOf(keys) {
 }
 
 /** Lists every key of an object, including nested keys, with its dotted path. */
-function keysOf(object, path) {
-  return Object.entries(object.def.shape).flatMap(([name, schema]) => {
+function keysOf(object: z.ZodObject, path: string): Key[] {
+  return Object.entries<z.ZodType>(object.shape).flatMap(([name, schema]) => {
     const key = `${path}${name}`;
     const { inner, description, fallback } = unwrap(schema);
     if (description === undefined) throw new Error(`config key ${key} has no description; give it .describe('...')`);
@@ -429,36 +445,38 @@ function keysOf(object, path) {
 }
 
 /** Strips .optional() and .prefault() from a schema, collecting its default and description. */
-function unwrap(schema) {
+function unwrap(schema: z.ZodType): { inner: z.ZodType; description: string | undefined; fallback: string } {
   let inner = schema;
-  let description;
+  let description: string | undefined;
   let fallback = 'required';
-  for (; ; inner = inner.def.innerType) {
+  for (; ; inner = inner.unwrap() as z.ZodType) {
     description ??= inner.meta()?.description;
-    if (inner.def.type === 'optional') fallback = '';
-    else if (inner.def.type === 'prefault') fallback = shown(inner.def.defaultValue);
+    if (inner instanceof z.ZodOptional) fallback = '';
+    else if (inner instanceof z.ZodPrefault) fallback = shown(inner.def.defaultValue as string);
     else return { inner, description, fallback };
   }
 }
 
-function shown(fallback) {
+function shown(fallback: string | number | boolean | object | null): string {
   if (fallback === null) return '';
   if (typeof fallback === 'object') return 'see below';
   return fallback === '' ? "`''`" : `\`${fallback}\``;
 }
 
-function kindOf(schema, key) {
-  const { type, values, element } = schema.def;
-  if (type === 'literal') return { type: { type: `\`${values[0]}\``, range: '' } };
-  if (type === 'object') return { type: { type: 'keys', range: '' }, items: schema };
-  if (type === 'array') {
-    const isObject = element.def.type === 'object';
-    return {
-      type: { type: isObject ? 'list' : `list of ${element.meta()?.type}`, range: element.meta()?.range ?? '' },
-      items: isObject ? element : undefined,
-    };
+function kindOf(schema: z.ZodType, key: string): { type: Pick<Key, 'type' | 'range'>; items?: z.ZodObject } {
+  if (schema instanceof z.ZodLiteral) return { type: { type: `\`${schema.value}\``, range: '' } };
+  if (schema instanceof z.ZodObject) return { type: { type: 'keys', range: '' }, items: schema };
+  if (schema instanceof z.ZodArray) {
+    const element = schema.element as z.ZodType;
+    const { type, range } = metaOf(element);
+    if (element instanceof z.ZodObject) return { type: { type: 'list', range }, items: element };
+    return { type: { type: `list of ${type}`, range } };
   }
-  const { type: name, range = '' } = schema.meta() ?? {};
-  if (name === undefined) throw new Error(`config key ${key} has no type; use a field of src/config/fields.ts`);
-  return { type: { type: name, range } };
+  const { type, range } = metaOf(schema);
+  if (type === undefined) throw new Error(`config key ${key} has no type; use a field of src/config/fields.ts`);
+  return { type: { type, range } };
+}
+
+function metaOf(schema: z.ZodType): { type?: string; range: string } {
+  return { range: '', ...schema.meta() };
 }

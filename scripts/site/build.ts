@@ -11,10 +11,10 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { dirname, extname, join, posix, sep } from 'node:path';
-import { API_FOLDER, makeApiDocs } from '../api-docs.mjs';
-import { brokenLinksIn } from './links.mjs';
-import { adaptPage } from './markdown.mjs';
-import { runNpm, runPython } from './tools.mjs';
+import { API_FOLDER, makeApiDocs } from '../api-docs.ts';
+import { brokenLinksIn } from './links.ts';
+import { adaptPage } from './markdown.ts';
+import { runNpm, runPython } from './tools.ts';
 
 const CONFIG = 'mkdocs.yml';
 const SOURCE = join('dist', 'site-source');
@@ -26,7 +26,7 @@ const IMAGE = /\.(png|svg)$/;
 /** The changelog and the pages of source files would crowd out those of the manual. */
 const NOT_SEARCHED = '---\nsearch:\n  exclude: true\n---\n\n';
 /** The references exist only in the site, so the guides get their links here. */
-const API_LINKS = {
+const API_LINKS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
   'docs/client.md': { 'API reference': 'api/index.html' },
   'clients/python/README.md': {
     'API reference': 'api/python/seqsvr.html',
@@ -39,14 +39,16 @@ const BACK_LINK_STYLE =
   'position: fixed; right: 12px; bottom: 12px; z-index: 99; padding: 6px 12px; border-radius: 6px; ' +
   'background: #4051b5; color: #fff; font: 14px sans-serif; text-decoration: none';
 
-export function buildSite() {
+buildSite();
+
+function buildSite(): void {
   makeApiDocs({ needsAll: true });
   for (const folder of [SOURCE, SITE]) rmSync(folder, { recursive: true, force: true });
   copyApiReferences();
   cpSync(CONFIG, join(SOURCE, CONFIG));
   cpSync(join('scripts', 'site', 'style.css'), join(PAGES, 'assets', 'style.css'));
   cpSync(fetchMermaid(), join(PAGES, 'assets', 'mermaid.js'));
-  for (const [, page] of readFileSync(CONFIG, 'utf8').matchAll(/ ((?!api\/)[\w/-]+\.md)$/gm)) copyPage(page);
+  for (const [, page = ''] of readFileSync(CONFIG, 'utf8').matchAll(/ ((?!api\/)[\w/-]+\.md)$/gm)) copyPage(page);
   runPython(['-m', 'zensical', 'build', '--strict', '--config-file', join(SOURCE, CONFIG)]);
   renameSync(join(SOURCE, 'site'), SITE);
   const broken = brokenLinksIn(SITE);
@@ -55,18 +57,20 @@ export function buildSite() {
 }
 
 /** The generators write sites of their own, so each of their pages gets a link back to the manual. */
-function copyApiReferences() {
+function copyApiReferences(): void {
   const folder = join(PAGES, 'api');
   cpSync(API_FOLDER, folder, { recursive: true });
-  for (const name of readdirSync(folder, { recursive: true }).filter((each) => each.endsWith('.html'))) {
+  for (const name of readdirSync(folder, { recursive: true, encoding: 'utf8' }).filter((each) =>
+    each.endsWith('.html'),
+  )) {
     const link = `<a href="${'../'.repeat(name.split(sep).length)}" style="${BACK_LINK_STYLE}">Back to the manual</a>`;
     writeFileSync(join(folder, name), readFileSync(join(folder, name), 'utf8').replace('</body>', `${link}</body>`));
   }
 }
 
-function copyPage(page) {
-  const relink = (link) => {
-    const [path, anchor] = link.split('#');
+function copyPage(page: string): void {
+  const relink = (link: string): string => {
+    const [path = '', anchor] = link.split('#');
     if (path === '' || /^\w+:/.test(path)) return link;
     const target = copyTarget(posix.join(posix.dirname(page), path).replace(/\/$/, ''));
     return (
@@ -77,7 +81,7 @@ function copyPage(page) {
   write(page, (page === 'CHANGELOG.md' ? NOT_SEARCHED : '') + text);
 }
 
-function withApiLinks(page, text) {
+function withApiLinks(page: string, text: string): string {
   const links = Object.entries(API_LINKS[page] ?? {}).map(
     ([title, target]) => `[${title}](${posix.relative(posix.dirname(page), target)})`,
   );
@@ -85,7 +89,7 @@ function withApiLinks(page, text) {
 }
 
 /** Returns where the site has what a link names. A source file or a folder gets a page that shows it. */
-function copyTarget(path) {
+function copyTarget(path: string): string {
   if (path.endsWith('.md')) return path;
   if (existsSync(join(path, 'README.md'))) return posix.join(path, 'README.md');
   if (IMAGE.test(path)) return write(path, readFileSync(path));
@@ -96,13 +100,13 @@ function copyTarget(path) {
   return write(`source/${path.replaceAll('.', '-')}.md`, page);
 }
 
-function write(path, content) {
+function write(path: string, content: string | Buffer): string {
   mkdirSync(dirname(join(PAGES, path)), { recursive: true });
   writeFileSync(join(PAGES, path), content);
   return path;
 }
 
-function fetchMermaid() {
+function fetchMermaid(): string {
   const folder = join('node_modules', '.cache', MERMAID.package.replaceAll(/\W/g, '-'));
   const file = join(folder, 'node_modules', MERMAID.file);
   if (!existsSync(file)) runNpm(['install', '--prefix', folder, '--no-save', '--no-audit', MERMAID.package]);

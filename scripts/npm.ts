@@ -3,8 +3,14 @@ import { execFile } from 'node:child_process';
 import { basename } from 'node:path';
 import { promisify } from 'node:util';
 
+interface Command {
+  readonly command: string;
+  readonly args: string[];
+  readonly options: { readonly shell?: true };
+}
+
 /** Prefers the npm that started this process. pnpm and yarn set the same variable and are ignored. */
-export function npmCommand(args) {
+export function npmCommand(args: string[]): Command {
   const starter = process.env['npm_execpath'] ?? '';
   if (/^npm-cli\.[cm]?js$/.test(basename(starter)))
     return { command: process.execPath, args: [starter, ...args], options: {} };
@@ -14,7 +20,7 @@ export function npmCommand(args) {
 }
 
 /** Runs npm in the folder `cwd` and resolves to its stdout. Rejects with its stderr if it fails. */
-export async function npmOutput(npmArgs, cwd) {
+export async function npmOutput(npmArgs: string[], cwd: string): Promise<string> {
   const { command, args, options } = npmCommand(npmArgs);
   return (await promisify(execFile)(command, args, { ...options, cwd, maxBuffer: 64 * 2 ** 20 })).stdout;
 }

@@ -11,7 +11,7 @@ const LINGER_LIMIT_MS = 15_000;
 const EARLY_ERROR_LENGTH = 2_000;
 
 export default class Reporter extends Mocha.reporters.Spec {
-  constructor(runner, options) {
+  constructor(runner: Mocha.Runner, options?: Mocha.MochaOptions) {
     super(runner, options);
     const times = timeFiles(runner);
     // Mocha prints errors only at the end, so an interrupted run would lose them.
@@ -31,22 +31,22 @@ export default class Reporter extends Mocha.reporters.Spec {
   }
 
   /** Returns the lines to print at the end of the run. Scripts parse the last one. */
-  closingLines() {
+  closingLines(): string[] {
     const { passes, failures, pending } = this.stats;
     return [`${passes} passed, ${failures} failed${pending > 0 ? `, ${pending} skipped` : ''}`];
   }
 }
 
 /** Returns an object that collects the ms of each test file, hooks included, under the path of its source. */
-function timeFiles(runner) {
-  const times = {};
+function timeFiles(runner: Mocha.Runner): Record<string, number> {
+  const times: Record<string, number> = {};
   let startMs = 0;
   runner.on(Mocha.Runner.constants.EVENT_SUITE_BEGIN, ({ parent }) => {
     if (parent?.root) startMs = performance.now();
   });
   runner.on(Mocha.Runner.constants.EVENT_SUITE_END, ({ parent, file }) => {
     if (!parent?.root) return;
-    const source = relative('dist', file).replace(/\.js$/, '.ts');
+    const source = relative('.', file!);
     times[source] = (times[source] ?? 0) + performance.now() - startMs;
   });
   return times;

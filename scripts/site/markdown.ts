@@ -7,11 +7,11 @@ const LINK = /(?<=\]\()[^)\s]+(?=\))/g;
 const LEVEL_WIDTH = 4;
 
 /** Returns the page with the indentation and blank lines that its lists need, and each link passed through `relink`. */
-export function adaptPage(text, relink) {
+export function adaptPage(text: string, relink: (link: string) => string): string {
   const lines = [];
   /** The column at which the text of each open list item begins. */
-  const columns = [];
-  let fence;
+  const columns: number[] = [];
+  let fence: string | undefined;
   let hasBlock = false;
   for (const line of text.split('\n')) {
     const indent = line.search(/\S/);
@@ -34,6 +34,6 @@ export function adaptPage(text, relink) {
 }
 
 /** In a table, GitHub needs a backslash before a pipe even inside code, where Python's Markdown would show it. */
-function adaptText(line, relink) {
+function adaptText(line: string, relink: (link: string) => string): string {
   return line.replace(LINK, relink).replaceAll(/`[^`]*`/g, (code) => code.replaceAll(String.raw`\|`, '|'));
 }

@@ -1,12 +1,12 @@
 // `npm run pack:client [-- FOLDER]`: packs the client alone as seqsvr-client-VERSION.tgz. It holds the built files that
 // the client imports, unchanged, and depends on only the packages that those import.
 import { spawnSync } from 'node:child_process';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempDisposableSync, readFileSync, writeFileSync } from 'node:fs';
 import { cp } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, posix, resolve } from 'node:path';
-import { root } from './build.mjs';
-import { npmCommand } from './npm.mjs';
+import { root } from './build.ts';
+import { npmCommand } from './npm.ts';
 
 const IMPORT = /(?:^(?:import|export)\b[^;'"]*?\bfrom |^import |\bimport\()['"]([^'"]+)['"]/gm;
 const README = `# seqsvr-client
@@ -19,10 +19,10 @@ const { version, license, type, engines, main, types, exports, sideEffects, depe
   readFileSync(join(root, 'package.json'), 'utf8'),
 );
 const files = new Set([main, types].map((file) => posix.normalize(file)));
-const packages = new Set();
+const packages = new Set<string>();
 // A Set also iterates over what is added meanwhile.
 for (const file of files) {
-  for (const [, target] of readFileSync(join(root, file), 'utf8').matchAll(IMPORT)) {
+  for (const [, target = ''] of readFileSync(join(root, file), 'utf8').matchAll(IMPORT)) {
     if (target.startsWith('.'))
       files.add(posix.join(posix.dirname(file), file.endsWith('.d.ts') ? target.replace(/\.js$/, '.d.ts') : target));
     else packages.add(target.split('/', target.startsWith('@') ? 2 : 1).join('/'));
@@ -42,19 +42,16 @@ const manifest = {
   dependencies: Object.fromEntries(Object.entries(dependencies).filter(([name]) => packages.has(name))),
 };
 
-const folder = mkdtempSync(join(tmpdir(), 'seqsvr-client-'));
-try {
-  for (const file of [...files, 'LICENSE']) await cp(join(root, file), join(folder, file));
-  writeFileSync(join(folder, 'package.json'), `${JSON.stringify(manifest, undefined, 2)}\n`);
-  writeFileSync(join(folder, 'README.md'), README);
-  const { command, args, options } = npmCommand([
-    'pack',
-    folder,
-    '--loglevel=warn',
-    '--pack-destination',
-    resolve(process.argv[2] ?? root),
-  ]);
-  process.exitCode = spawnSync(command, args, { ...options, stdio: 'inherit' }).status ?? 1;
-} finally {
-  rmSync(folder, { recursive: true });
-}
+using temporary = mkdtempDisposableSync(join(tmpdir(), 'seqsvr-client-'));
+const folder = temporary.path;
+for (const file of [...files, 'LICENSE']) await cp(join(root, file), join(folder, file));
+writeFileSync(join(folder, 'package.json'), `${JSON.stringify(manifest, undefined, 2)}\n`);
+writeFileSync(join(folder, 'README.md'), README);
+const { command, args, options } = npmCommand([
+  'pack',
+  folder,
+  '--loglevel=warn',
+  '--pack-destination',
+  resolve(process.argv[2] ?? root),
+]);
+process.exitCode = spawnSync(command, args, { ...options, stdio: 'inherit' }).status ?? 1;
