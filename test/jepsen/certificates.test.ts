@@ -9,7 +9,7 @@ import { skip } from '../harness/skip.ts';
 import { eventually, untilTrue } from '../harness/until.ts';
 import { violation } from '../harness/violation.ts';
 import { Machines } from './machines.ts';
-import { clockEnv, whyNotFaketime } from './world.ts';
+import { clockEnv, whyNotFaketime } from '../harness/processes/faketime.ts';
 
 const THREE = [1, 2, 3];
 const RENEW = 'Renew the certificates';

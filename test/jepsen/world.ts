@@ -1,4 +1,4 @@
-import { existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { messageOf } from '../../src/base/errors.ts';
@@ -6,6 +6,7 @@ import type { SeededRandom } from '../harness/seeded-random.ts';
 import { type ClusterOptions, TestCluster } from '../harness/cluster/cluster.ts';
 import { buildShim, FaultyDisk } from './faulty-disk.ts';
 import { LoopbackWires, NamespaceWires, type Wires } from '../harness/network/wires.ts';
+import { clockEnv, offset } from '../harness/processes/faketime.ts';
 import { pause, until } from '../harness/until.ts';
 
 /** The lease is shorter than the default, so that it expires quickly. The other timings keep their relation to it. */
@@ -21,7 +22,6 @@ export const RAISE_BY = 2_000;
 const WHOLE_LIMIT_MS = 60_000;
 const LOOK_EVERY_MS = 200;
 const LINES_LOOKED_AT = 20;
-const FAKETIME = '/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1';
 
 /** A capability that a nemesis may require of the test machine. */
 export type Need = 'namespaces' | 'proxy' | 'shim' | 'faketime' | 'cgroup' | 'schedstat' | 'prlimit';
@@ -308,19 +308,6 @@ export class World {
   }
 }
 
-/** Returns the reason why a process's clock cannot be faked on this machine, or undefined if it can. */
-export function whyNotFaketime(): string | undefined {
-  return existsSync(FAKETIME) ? undefined : 'the clock of a process cannot be faked here (package faketime)';
-}
-
-export function clockEnv(folder: string, name: string): Record<string, string> {
-  const file = join(folder, `clock-${name}`);
-  mkdirSync(folder, { recursive: true });
-  writeFileSync(file, offset(0));
-  const steady = { DONT_FAKE_MONOTONIC: '1', FAKETIME_DONT_FAKE_MONOTONIC: '1' };
-  return { LD_PRELOAD: FAKETIME, FAKETIME_TIMESTAMP_FILE: file, FAKETIME_NO_CACHE: '1', ...steady };
-}
-
 /** Merges sets of environment variables, and joins their LD_PRELOAD values so that all libraries are loaded. */
 function merge(parts: readonly Readonly<Record<string, string>>[]): Record<string, string> {
   const preloads = parts.flatMap(({ LD_PRELOAD }) => LD_PRELOAD ?? []);
@@ -328,8 +315,4 @@ function merge(parts: readonly Readonly<Record<string, string>>[]): Record<strin
     string,
     string
   >;
-}
-
-function offset(seconds: number): string {
-  return `${seconds < 0 ? '' : '+'}${seconds}\n`;
 }
