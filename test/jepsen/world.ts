@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { messageOf } from '../../src/base/errors.ts';
 import type { SeededRandom } from '../harness/seeded-random.ts';
 import { type ClusterOptions, TestCluster } from '../harness/cluster/cluster.ts';
-import { buildShim, FaultyDisk } from './faulty-disk.ts';
+import { buildShim, FaultyDisk } from '../harness/processes/faulty-disk.ts';
 import { LoopbackWires, NamespaceWires, type Wires } from '../harness/network/wires.ts';
 import { clockEnv, offset } from '../harness/processes/faketime.ts';
 import { pause, until } from '../harness/until.ts';

@@ -43,7 +43,7 @@ export const SECOND_FAULT_MUTANTS: readonly Mutant[] = [
     from: 'for (;;) { const startedMs = this.#options.clock.nowMs();',
     to: 'const startedMs = this.#options.clock.nowMs(); for (;;) {',
     test: [
-      'daemon/supervisor.test.ts',
+      '../live/short/supervisor.test.ts',
       'doubles in a crash loop that follows a long run, and resets after another long run',
     ],
   }),

@@ -7,7 +7,7 @@ import { skip } from '../harness/skip.ts';
 
 /** A live cluster, and the units that depend on addresses, temporary paths or /proc. */
 const FILES = [
-  'jepsen/e2e',
+  'live/e2e',
   'unit/alloc/handoff/counters-file',
   'unit/cli/dev/pid-file',
   'unit/rpc/server/listener',

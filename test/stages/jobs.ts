@@ -1,6 +1,6 @@
 // Builds the kinds of job that both the release and the soak have.
 import { isAtLeast, PREVIOUS_RELEASE, type Release } from '../harness/releases/released.ts';
-import { type FileJob, files, type Job, script, type ScriptJob } from './stage.ts';
+import { type Job, script, type ScriptJob } from './stage.ts';
 
 /** The minutes of a job, and the cores that it uses. */
 type Cost = readonly [minutes: number, cores: number];
@@ -17,10 +17,6 @@ export function waiting(jobOf: (name: string) => Job, costByName: Readonly<Recor
 
 export function shards(command: string, count: number, options: Partial<ScriptJob>): ScriptJob[] {
   return Array.from({ length: count }, (_, at) => script(`${command} --shard ${at + 1}/${count}`, options));
-}
-
-export function liveJob(name: string): FileJob {
-  return files(`jepsen/${name}`);
 }
 
 /** `suite` is its name, which further flags may follow. */

@@ -13,7 +13,7 @@ export const PROGRAMS: Readonly<Record<string, readonly string[]>> = {
   model: ['--max-old-space-size=8192', 'test/model-checker/main.ts'],
   mutants: ['test/mutants/main.ts'],
   procedures: [...MOCHA, 'test/deploy/procedures.long.ts'],
-  readers: ['test/jepsen/readers/main.ts'],
+  readers: ['test/readers/main.ts'],
   scale: ['test/scale/main.ts'],
   security: ['test/security/main.ts'],
   sim: ['test/sim/main.ts'],

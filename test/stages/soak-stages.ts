@@ -1,5 +1,5 @@
 import { RELEASES } from '../harness/releases/released.ts';
-import { clientsJob, compatJobs, guardsJob, JEPSEN_SEED, liveJob, shards, simulation, timed, waiting } from './jobs.ts';
+import { clientsJob, compatJobs, guardsJob, JEPSEN_SEED, shards, simulation, timed, waiting } from './jobs.ts';
 import { RELEASE } from './release-stages.ts';
 import { files, filterJobs, jobsOf, script, type Stage } from './stage.ts';
 
@@ -11,7 +11,7 @@ const DOCKER_FILES = [
 ];
 const MARK_FILES = [
   ...['mysql', 'postgresql'].flatMap((name) => ['sql', 'json'].map((type) => `examples/fence/mark-${name}.${type}`)),
-  'test/jepsen/mark-versions.test.ts',
+  'test/mark/versions.test.ts',
 ];
 const OLDER_RELEASES = RELEASES.slice(0, -1).toReversed();
 const OLDER_COMPAT = OLDER_RELEASES.map(compatJobs);
@@ -19,17 +19,17 @@ const OLDER_COMPAT = OLDER_RELEASES.map(compatJobs);
 const STAGES: readonly Stage[] = [
   {
     name: 'live',
-    serial: timed(liveJob, {
-      'slow-disks': 3,
-      'mark-delays': 3,
-      'mark-mistakes-postgresql': 1.5,
-      'mark-mistakes-mysql': 2.5,
-      'mark-mistakes-mariadb': 2,
-      'sql-designs': 0.3,
+    serial: timed(files, {
+      'live/slow-disks': 3,
+      'mark/delays': 3,
+      'mark/mistakes-postgresql': 1.5,
+      'mark/mistakes-mysql': 2.5,
+      'mark/mistakes-mariadb': 2,
+      'readers/sql-designs': 0.3,
     }),
     waiting: [
-      { ...liveJob('mark-versions'), minutes: 20, cores: 0.9, watches: MARK_FILES },
-      ...waiting(liveJob, { firewalls: [3.5, 0.8], 'returning-machines': [3, 0.9], 'mark-bulk': [2, 1.2] }),
+      { ...files('mark/versions'), minutes: 20, cores: 0.9, watches: MARK_FILES },
+      ...waiting(files, { 'live/firewalls': [3.5, 0.8], 'live/returning-machines': [3, 0.9], 'mark/bulk': [2, 1.2] }),
     ],
   },
   {

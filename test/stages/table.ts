@@ -22,6 +22,7 @@ const TEXT_UNITS = [
 
 const OTHER_UNITS = [
   files('unit/cli/'),
+  files('live/short/'),
   files('unit/store/'),
   files('unit/ (the rest)', 'unit/'),
   ...['rpc', 'alloc', 'gateway', 'daemon', 'client', 'contract', 'raft'].map((name) => files(`unit/${name}/`)),
@@ -30,7 +31,7 @@ const OTHER_UNITS = [
 
 const UNIT: Stage = { name: 'unit', parallel: [...OTHER_UNITS, ...TEXT_UNITS] };
 
-const E2E: Stage = { name: 'e2e', serial: [files('jepsen/e2e')] };
+const E2E: Stage = { name: 'e2e', serial: [files('live/e2e')] };
 
 const CHECK: Stage = {
   name: 'check',
@@ -51,12 +52,12 @@ const CHECK: Stage = {
 const GUARANTEES: Stage = {
   name: 'guarantees',
   serial: [
-    files('jepsen/allocation'),
-    files('jepsen/membership'),
+    files('live/allocation'),
+    files('live/membership'),
     files('jepsen/sections'),
-    files('jepsen/moves'),
-    files('jepsen/keys'),
-    files('jepsen/readers'),
+    files('live/moves'),
+    files('live/keys'),
+    files('readers/readers'),
     files('security/neighbours/'),
     script('compat --short'),
   ],

@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { messageOf } from '../../../src/base/errors.ts';
-import { whyNoShim } from '../faulty-disk.ts';
+import { whyNoShim } from '../../harness/processes/faulty-disk.ts';
 import { Network } from '../../harness/network/network.ts';
 import { whyNoCpuLimit } from '../../harness/processes/cpu-limit.ts';
 import { whyNotFaketime } from '../../harness/processes/faketime.ts';

@@ -7,7 +7,7 @@ import { projectRoot } from '../../harness/project-root.ts';
 
 /** Rules that have no mutant, because only real processes can test them. */
 const SHOWN_BY_PROCESSES_ONLY: Readonly<Record<string, string>> = {
-  26: 'test/jepsen/membership.test.ts quarantines a store and takes its directory away',
+  26: 'test/live/membership.test.ts quarantines a store and takes its directory away',
 };
 
 describe('the mutants', () => {

@@ -20,13 +20,13 @@ describe('the table of stages', () => {
   });
 
   it('jobOf returns undefined for an unlisted live test or an unknown kind of file', () => {
-    for (const file of ['jepsen/new.test.ts', 'deploy/new.test.ts', 'new/new.test.ts', 'unit/new.spec.ts'])
+    for (const file of ['live/new.test.ts', 'deploy/new.test.ts', 'new/new.test.ts', 'unit/new.spec.ts'])
       expect(jobOf(file, STAGES), file).to.equal(undefined);
   });
 
   it('jobOf returns the job with the most specific path for a file', () => {
     expect(jobOf('unit/cli/program.test.ts', STAGES)?.name).to.equal('unit/cli/');
-    expect(jobOf('unit/cli/dev/dev.test.ts', STAGES)?.name).to.equal('unit/cli/dev/dev');
+    expect(jobOf('unit/daemon/heap.test.ts', STAGES)?.name).to.equal('unit/daemon/heap');
   });
 
   it('names only files and programs that exist', () => {

@@ -15,7 +15,7 @@ const GONE: Script = {
   'info replication': 'role:slave\r\nmaster_link_status:down\r\n',
 };
 
-/** What a real one does is tried in test/jepsen/import.test.ts; here are the states that it is seldom in. */
+/** What a real one does is tried in test/live/import.test.ts; here are the states that it is seldom in. */
 describe('an import from Redis', () => {
   let server: Server;
   let script: Script;

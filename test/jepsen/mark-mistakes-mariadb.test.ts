@@ -1,4 +1,0 @@
-import { describeMistakes } from './mark/mistakes.ts';
-import { describeOn } from './mark/suite.ts';
-
-describeOn('MariaDB', describeMistakes);

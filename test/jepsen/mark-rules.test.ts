@@ -1,3 +1,0 @@
-import { describeAllRules } from './mark/all-rules.ts';
-
-for (const product of ['PostgreSQL', 'MySQL', 'MariaDB'] as const) describeAllRules(product);

@@ -1,0 +1,4 @@
+import { describeMistakes } from './mistakes.ts';
+import { describeOn } from './suite.ts';
+
+describeOn('MySQL', describeMistakes);

@@ -1,0 +1,3 @@
+import { describeAllRules } from './all-rules.ts';
+
+for (const product of ['PostgreSQL', 'MySQL', 'MariaDB'] as const) describeAllRules(product);
