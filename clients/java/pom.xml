@@ -2,7 +2,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>seqsvr</groupId>
   <artifactId>seqsvr</artifactId>
-  <version>0.12.0</version>
+  <version>0.13.0</version>
   <description>Numbers, safe writes and followers for seqsvr, over Lettuce</description>
 
   <properties>

@@ -36,7 +36,7 @@
     <dependency>
       <groupId>seqsvr</groupId>
       <artifactId>seqsvr</artifactId>
-      <version>0.12.0</version>
+      <version>0.13.0</version>
     </dependency>
   </dependencies>
 

@@ -21,8 +21,6 @@ const CASE_LIMIT_MS = 1_200_000;
 /** A program waits for one write timeout, and up to 30 s for its library to stop resending. */
 const RUN_LIMIT_MS = 300_000;
 const UIDS_PER_RUN = 10;
-/** The feeds of the current libraries refuse a released server with these words. */
-const UPGRADE_ADVICE = 'upgrade all servers and gateways to 0.12.0';
 
 describePreviousRelease('a program written for the released libraries', defineSuite);
 
@@ -68,9 +66,7 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
             // If they started together, their first calls could time out, and the programs expect no resend.
             await pause(place * scaled(startMs));
             const output = await outputOf(program.command, server);
-            const isRefused = program.usesFeeds && server === oldServer;
-            if (isRefused ? output.includes(UPGRADE_ADVICE) : output === 'passed\n') return;
-            problems.push(`${program.name}, ${pair}, must ${isRefused ? 'ask for an upgrade' : 'pass'}: ${output}`);
+            if (output !== 'passed\n') problems.push(`${program.name}, ${pair}: ${output}`);
           }),
         );
       }

@@ -108,7 +108,7 @@ export const initCommand = defineNoun({
     output: CONNECTION_OPTIONS.output,
   },
   examples: {
-    '$0 init --hosts 10.0.0.1,10.0.0.2,10.0.0.3 --out nodes --tls --release seqsvr-server-0.12.0.tgz':
+    '$0 init --hosts 10.0.0.1,10.0.0.2,10.0.0.3 --out nodes --tls --release seqsvr-server-0.13.0.tgz':
       'Write bundles for three machines, each with a store and an AllocSvr',
     '$0 init --peers a=127.0.0.1:7071 --out nodes --data ./data':
       'Configure one store and one AllocSvr on this machine',

@@ -24,7 +24,6 @@ export interface Language {
 export interface Program {
   readonly name: string;
   readonly command: Command;
-  readonly usesFeeds: boolean;
 }
 
 /** Each program gets its library through the language's package manager, under the released name. */
@@ -41,17 +40,15 @@ const FROZEN = [
   { go: 'program/failover', python: 'failover.py', java: 'Failover' },
   { go: 'program/scopes', python: 'scopes.py', java: 'Scopes' },
   { go: 'program/transactions', python: 'transactions.py', java: 'Transactions' },
-  { go: 'program/feeds', python: 'feeds.py', java: 'Feeds', usesFeeds: true },
-  { go: 'program/sharing', python: 'sharing.py', java: 'Sharing', usesFeeds: true },
-  { go: 'program/many', python: 'many.py', java: 'Many', usesFeeds: true },
+  { go: 'program/feeds', python: 'feeds.py', java: 'Feeds' },
+  { go: 'program/sharing', python: 'sharing.py', java: 'Sharing' },
+  { go: 'program/many', python: 'many.py', java: 'Many' },
 ];
 
 type Folder = 'go' | 'python' | 'java';
 
 function programsOf(language: Folder, commandOf: (name: string) => Command): Program[] {
-  return FROZEN.flatMap(({ [language]: name, usesFeeds = false }) =>
-    name === undefined ? [] : { name, command: commandOf(name), usesFeeds },
-  );
+  return FROZEN.flatMap(({ [language]: name }) => (name === undefined ? [] : { name, command: commandOf(name) }));
 }
 
 /** Copies the sources of a language. For the current library, it does the upgrade steps in the copies. */

@@ -32,9 +32,13 @@ async function writeMany(client: SeqClient, server: MemorySeqServer): Promise<vo
   const store: StoreRecords = (seqs, signal) => (signal.aborted ? undefined : stored.push(seqs));
   say('written', [await client.writeMany(counters, store, { timeoutMs: 4_000 }), stored]);
   const rounds: bigint[][] = [];
-  await client.writeMany(counters, (seqs) => {
-    if (rounds.push(seqs) === 1) server.skipWriteTimeout();
-  });
+  await client.writeMany(
+    counters,
+    (seqs) => {
+      if (rounds.push(seqs) === 1) server.skipWriteTimeout();
+    },
+    { repeatable: true },
+  );
   say('late', rounds);
   say('no counters', await outcomeOf(() => client.writeMany([], store)));
 }

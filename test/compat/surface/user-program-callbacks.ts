@@ -17,7 +17,7 @@ for (const [what, result] of Object.entries({
 })) {
   const written = await inbox.write(async (seq) => {
     rows.set(what, seq);
-    return result;
+    void result;
   });
   console.log(`${what}: wrote ${written}, stored ${rows.get(what)}, stable ${await inbox.stable({ after: 0n })}`);
 }

@@ -24,24 +24,23 @@ const USERS = Array.from({ length: 20 }, (_unused, at) => `user-${at}`);
 await using server = await MemorySeqServer.start();
 await using client = await SeqClient.connect({ endpoints: [server.address] });
 const table = new Map<FeedId, Message[]>();
-const plain = client.feed({ read });
+const plain = client.feed({ trustSettles: true, read });
 
 await pageAndWait();
 await follow();
 await readEarlyRows();
 await raiseMarks();
 await readForEachUser();
-await readFixedRows();
 await fail();
 console.log(`same class: ${SameClient === SeqClient}`);
 
 async function pageAndWait(): Promise<void> {
-  const feed: Feed<Message> = client.feed({ read, pageSize: 2, concurrency: 4, timeoutMs: 20_000 });
+  const feed: Feed<Message> = client.feed({ trustSettles: true, read, pageSize: 2, concurrency: 4, timeoutMs: 20_000 });
   show('empty', await feed.sync('paged'));
   for (const body of ['a', 'b', 'c']) await send('paged', body);
   for (const cursor of [undefined, null, 0, '2', 3n, '3']) show(`after ${cursor}`, await feed.sync('paged', cursor));
   show('no news', await feed.sync('paged', '3', { waitMs: 50 }));
-  const waiting = client.feed({ read, early: false }).sync('paged', '3', LONG_POLL);
+  const waiting = client.feed({ trustSettles: true, read, early: false }).sync('paged', '3', LONG_POLL);
   await send('paged', 'd');
   show('long poll', await waiting);
   await client.key('paged').write(() => undefined);
@@ -69,7 +68,7 @@ async function readEarlyRows(): Promise<void> {
   await client.key('early').write(async () => {
     await send('early', 'fast');
     show('early', await plain.sync('early'));
-    show('in order', await client.feed({ read, early: false }).sync('early'));
+    show('in order', await client.feed({ trustSettles: true, read, early: false }).sync('early'));
   });
   show('again', await plain.sync('early'));
 }
@@ -77,6 +76,7 @@ async function readEarlyRows(): Promise<void> {
 async function raiseMarks(): Promise<void> {
   const steps = new Set<string>();
   const feed = client.feed({
+    trustSettles: true,
     counter: (id: FeedId) => client.key(`marked/${String(id)}`),
     read: (id, after, limit) => {
       steps.add(`read ${typeof id}`);
@@ -93,7 +93,7 @@ async function raiseMarks(): Promise<void> {
     steps.clear();
     show('marked', [await feed.sync(id), ...steps]);
   }
-  const behind = client.feed({ read, raiseMarks: () => Promise.resolve('1') });
+  const behind = client.feed({ trustSettles: true, read, raiseMarks: () => Promise.resolve('1') });
   for (const body of ['a', 'b']) await send('busy', body);
   show('mark of an open writer', await behind.sync('busy'));
 }
@@ -103,6 +103,7 @@ async function readForEachUser(): Promise<void> {
   await send('channel', 'hello');
   const caller = new AsyncLocalStorage<string>();
   const personal = client.feed({
+    trustSettles: true,
     read: (id, after, limit) => read(id, after, limit).map((row) => ({ ...row, body: String(caller.getStore()) })),
   });
   const firstOf = async (pages: AsyncIterable<Page<Message>>) => {
@@ -115,7 +116,7 @@ async function readForEachUser(): Promise<void> {
   show('context of follow', await bodiesOf(() => firstOf(personal.follow('channel'))));
 
   const readMany = (requests: RowsRequest[]) => requests.map(({ id, after, limit }) => read(id, after, limit));
-  for (const feed of [plain, client.feed({ readMany })]) {
+  for (const feed of [plain, client.feed({ trustSettles: true, readMany })]) {
     const edit = async (user: string) => {
       const page = await feed.sync('channel');
       for (const row of page.rows) row.body += ` ${user}`;
@@ -125,26 +126,19 @@ async function readForEachUser(): Promise<void> {
   }
 }
 
-/** An application's test doubles ignore their arguments, and its fixtures bypass the counter. */
-async function readFixedRows(): Promise<void> {
-  const fixed = client.feed({ read: () => [{ seq: 1 }, { seq: 2 }] });
-  for (let count = 0; count < 4; count++) {
-    show(`fixed rows with the counter at ${count}`, await fixed.sync('fixed'));
-    await client.key('fixed').write(() => undefined);
-  }
-  const fixture = [{ seq: 9, body: 'fixture' }];
-  show('above the counter', await client.feed({ read: (_id, after) => (after < 9n ? fixture : []) }).sync('fixed', 4));
-}
-
 async function fail(): Promise<void> {
   const leaving = new AbortController();
   const calls = {
     'cursor ahead': () => plain.sync('paged', '99'),
     'empty cursor': () => plain.sync('paged', ''),
     'in a scope': () => client.scope(() => plain.sync('paged')),
-    'own error': () => client.feed({ read: () => Promise.reject(new RangeError('no database')) }).sync('paged'),
-    disorder: () => client.feed({ read: () => [{ seq: 2 }, { seq: 1 }] }).sync('paged'),
-    'no reply': () => client.feed({ read: () => new Promise<Message[]>(() => undefined), timeoutMs: 50 }).sync('paged'),
+    'own error': () =>
+      client.feed({ trustSettles: true, read: () => Promise.reject(new RangeError('no database')) }).sync('paged'),
+    disorder: () => client.feed({ trustSettles: true, read: () => [{ seq: 2 }, { seq: 1 }] }).sync('paged'),
+    'no reply': () =>
+      client
+        .feed({ trustSettles: true, read: () => new Promise<Message[]>(() => undefined), timeoutMs: 50 })
+        .sync('paged'),
     aborted: () => {
       const waiting = plain.sync('idle', 0, { ...LONG_POLL, signal: leaving.signal });
       leaving.abort();

@@ -34,7 +34,10 @@ async function share(): Promise<void> {
   };
   const readMany = (requests: RowsRequest[]) => requests.map(({ id, after, limit }) => readSlowly(id, after, limit));
   await send('channel');
-  for (const feed of [client.feed({ read: readSlowly, shared: true }), client.feed({ readMany, shared: true })]) {
+  for (const feed of [
+    client.feed({ trustSettles: true, read: readSlowly, shared: true }),
+    client.feed({ trustSettles: true, readMany, shared: true }),
+  ]) {
     readCount = 0;
     const visit = (user: number) => caller.run(user, () => feed.sync('channel'));
     const pages = await Promise.all(Array.from({ length: DEVICE_COUNT }, (_unused, user) => visit(user)));
@@ -46,7 +49,7 @@ async function share(): Promise<void> {
 }
 
 async function pollWhileIdle(): Promise<void> {
-  const feed = client.feed({ read });
+  const feed = client.feed({ trustSettles: true, read });
   await send('idle');
   readCount = 0;
   for (let count = 0; count < 5; count++) show('idle', await feed.sync('idle', '1'));
@@ -55,14 +58,17 @@ async function pollWhileIdle(): Promise<void> {
 
 async function readCutAnswers(): Promise<void> {
   for (let count = 0; count < 3; count++) await send('cut');
-  show('cut answers', await client.feed({ read: (id, after) => read(id, after, 1) }).sync('cut'));
+  show('cut answers', await client.feed({ trustSettles: true, read: (id, after) => read(id, after, 1) }).sync('cut'));
 }
 
 async function nameArguments(): Promise<void> {
-  const feed = client.feed({ read });
+  const feed = client.feed({ trustSettles: true, read });
   show('wrong cursor', await failureOf(feed.sync('wrong', 'x')));
   show('wrong id', await failureOf(feed.sync('', '0')));
-  show('wrong query', await failureOf(client.feed({ read: () => [{ seq: 2 }, { seq: 1 }] }).sync('wrong')));
+  show(
+    'wrong query',
+    await failureOf(client.feed({ trustSettles: true, read: () => [{ seq: 2 }, { seq: 1 }] }).sync('wrong')),
+  );
 }
 
 async function close(): Promise<void> {
@@ -80,7 +86,7 @@ async function close(): Promise<void> {
   show('long poll', await waiting);
   show('later poll', await failureOf(feed.sync('closed')));
   await send('closed');
-  show('another feed', await client.feed({ read }).sync('closed', '1'));
+  show('another feed', await client.feed({ trustSettles: true, read }).sync('closed', '1'));
 }
 
 /** An application's test doubles have only the methods that it knows. */

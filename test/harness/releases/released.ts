@@ -40,6 +40,7 @@ export const RELEASES: readonly Release[] = [
   { version: '0.9.0', commit: '1dc35b99b5ca34252017c216562bfd202ef96004', level: 3 },
   { version: '0.10.0', commit: '304daec06469d1cbac929ff55e084d582a373d5d', level: 3 },
   { version: '0.11.0', commit: '1d7477a1021d125b0214c8fe72d2dc09e588861a', level: 3 },
+  { version: '0.12.0', commit: '193983760305fa9c0cbbdf583acd0609b20799aa', level: 4 },
 ];
 
 /** The release whose programs and scripts must keep working, and from which a rolling upgrade is supported. */

@@ -7,7 +7,7 @@ namespace: seqsvr
 resources: [../tls-backup]
 components: [../../components/pod-monitor]
 images:
-  - { name: seqsvr, newName: registry.example.net/seqsvr, newTag: 0.12.0 }
+  - { name: seqsvr, newName: registry.example.net/seqsvr, newTag: 0.13.0 }
 replicas:
   - { name: alloc, count: 5 }
 configMapGenerator:

@@ -109,8 +109,8 @@ func followEarly(client sequences) {
 	}))
 }
 
-func writeLate(client sequences) {
-	err := errorOf(client.Write(ctx, uid(6), func(seq int64) error {
+func writeLate(client *seqsvr.Client) {
+	err := errorOf(client.WriteRepeatable(ctx, uid(6), func(seq int64) error {
 		if seq > 1 {
 			return seqsvr.ErrRolledBack
 		}

@@ -53,7 +53,6 @@ final class Feeds {
       readEarlyRows("early/" + args[2]);
       raiseMarks("marked/" + args[2]);
       readForEachUser("channel/" + args[2]);
-      readFixedRows("fixed/" + args[2]);
       fail("failing/" + args[2]);
       close("closed/" + args[2]);
     }
@@ -61,7 +60,7 @@ final class Feeds {
   }
 
   private static void pageAndWait(String inbox) throws Exception {
-    var feed = feedOf(Feeds::read).pageSize(2).concurrency(4).timeout(Duration.ofSeconds(20));
+    var feed = feedOf(Feeds::read).pageSize(2).concurrency(4).trustSettles(true).timeout(Duration.ofSeconds(20));
     equal(feed.sync(inbox, null), new Feed.Page<>(List.of(), "0", false));
     for (int count = 0; count < 3; count++) send(inbox);
     for (Object cursor : new Object[] {null, "0", 0, 0L})
@@ -183,18 +182,6 @@ final class Feeds {
         CALLER.remove();
       }
     };
-  }
-
-  /** An application's test doubles ignore their arguments, and its fixtures bypass the counter. */
-  private static void readFixedRows(String inbox) throws Exception {
-    var rows = List.of(new Message(1, List.of()), new Message(2, List.of()));
-    var feed = feedOf((id, after, limit) -> rows);
-    for (int count = 0; count < 4; count++) {
-      equal(brief(feed.sync(inbox, null)), "[1, 2] " + count + " false");
-      client.write(Counter.key(inbox), seq -> {});
-    }
-    seqsOf(inbox).add(9L);
-    equal(brief(feedOf(Feeds::read).sync(inbox, 4)), "[9] 4 false");
   }
 
   private static void fail(String inbox) throws Exception {

@@ -55,7 +55,7 @@ final class Sharing {
           Thread.sleep(200);
           return read(id, after, limit);
         };
-    var feed = feedOf(readSlowly).shared(true).context(Sharing::withCaller);
+    var feed = feedOf(readSlowly).shared(true);
     send(channel);
     List<CompletableFuture<Feed.Page<Long>>> pages = new ArrayList<>();
     while (pages.size() < DEVICE_COUNT) pages.add(feed.syncAsync(channel, null));
@@ -88,7 +88,7 @@ final class Sharing {
 
   private static void readCutAnswers(String inbox) throws Exception {
     for (int count = 0; count < 3; count++) send(inbox);
-    var feed = feedOf((id, after, limit) -> read(id, after, 1));
+    var feed = feedOf((id, after, limit) -> read(id, after, 1)).trustSettles(true);
     equal(brief(feed.sync(inbox, null)), "[1, 2, 3] 3 false");
   }
 

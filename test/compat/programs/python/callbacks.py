@@ -23,9 +23,9 @@ rows: list[int] = []
 results = [rows.clear, {"ids": map(str, rows)}, filter(None, rows), AwaitableModel()]
 
 
-def store(seq: int) -> object:
+def store(seq: int) -> None:
     rows.append(seq)
-    return results.pop()
+    results.pop()
 
 
 client = Client(redis.Redis("127.0.0.1", PORT))

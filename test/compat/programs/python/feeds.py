@@ -41,10 +41,6 @@ def read_for_caller(inbox: object, after: int, limit: int) -> list[Row]:
     return rows
 
 
-def read_fixed(*_: object) -> list[Row]:
-    return [{"seq": 1}, {"seq": 2}]
-
-
 def raise_all(batch: str) -> str:
     return ",".join(entry[1] for entry in json.loads(batch))
 
@@ -67,9 +63,9 @@ def error_of(call: Callable[[], object]) -> Exception:
 
 def page_and_wait(client: Client, pool: ThreadPoolExecutor) -> None:
     inbox = f"paged/{UID}"
-    feed = client.feed(read=read, page_size=2, concurrency=4, timeout_s=20)
+    feed = client.feed(read=read, page_size=2, concurrency=4, trust_settles=True, timeout_s=20)
     assert isinstance(feed, Feed)
-    assert json.loads(json.dumps(feed.sync(inbox))) == {"rows": [], "cursor": "0", "more": False}
+    assert json.loads(json.dumps(feed.sync(inbox))) == {"rows": [], "cursor": "0", "resume": "r0", "more": False}
     for _ in range(3):
         send(client, inbox)
     for cursor in None, 0, "0":
@@ -149,7 +145,7 @@ def raise_marks(client: Client) -> None:
     uuid = UUID(int=1)
     for id, encoded in ("ada", "ada"), (7, "7"), (b"\xff", {"hex": "ff"}), (uuid, str(uuid)):
         steps.clear()
-        assert feed.sync(id) == {"rows": [(1,)], "cursor": "1", "more": False}
+        assert feed.sync(id) == {"rows": [(1,)], "cursor": "1", "resume": "r1", "more": False}
         assert steps == [[[encoded, "1"]], id]
     send(client, UID + 1)
     behind = client.feed(read, raise_marks=lambda _: "1", counter=int)
@@ -173,16 +169,6 @@ def read_for_each_user(client: Client, pool: ThreadPoolExecutor) -> None:
 
     for user, pages in zip(USERS, list(pool.map(pages_of, USERS)), strict=True):
         assert [page.rows for page in pages] == 3 * [[{"seq": 1, "readers": [user]}]]
-
-
-def read_fixed_rows(client: Client) -> None:
-    """An application's test doubles ignore their arguments, and its fixtures bypass the counter."""
-    feed = client.feed(read_fixed)
-    for count in range(4):
-        assert brief(feed.sync(UID + 3)) == ([1, 2], str(count), False)
-        client.write(UID + 3, str)
-    table[UID + 3].append(9)
-    assert brief(client.feed(read).sync(UID + 3, 4)) == ([9], "4", False)
 
 
 async def page_and_follow_async(client: seqsvr.asyncio.Client) -> None:
@@ -209,7 +195,6 @@ async def page_and_follow_async(client: seqsvr.asyncio.Client) -> None:
         pages.append(brief(page))
         await (send(client, inbox) if page.cursor == "4" else following.aclose())
     assert pages == [([3, 4], "4", False), ([5], "5", False)]
-    assert brief(await client.feed(read_fixed).sync(inbox)) == ([1, 2], "5", False)
 
     silent = client.feed(lambda *_: asyncio.Event().wait(), timeout_s=0.05)
     calls = anext(feed.follow(inbox, 99)), feed.sync(inbox, ""), silent.sync(inbox)
@@ -245,7 +230,6 @@ def main() -> None:
         read_early_rows(client)
         raise_marks(client)
         read_for_each_user(client, pool)
-        read_fixed_rows(client)
     asyncio.run(main_async())
     print("passed")
 

@@ -34,7 +34,7 @@ async def read_async(inbox: int, after: int, limit: int) -> list[dict[str, int]]
 def check(result: SyncManyResult) -> None:
     page: IdPage = result["pages"][0]
     assert result["pages"] == [page]
-    assert page == {"id": NEWS, "rows": [{"seq": 1}], "cursor": "1", "more": False}
+    assert page == {"id": NEWS, "rows": [{"seq": 1}], "cursor": "1", "resume": "r1", "more": False}
     errors: dict[object, IdFailure] = {it["id"]: it for it in result["errors"]}
     assert {id: (it["code"], it["argument"]) for id, it in errors.items()} == {
         WRONG: ("INVALID_ARGUMENT", "cursor"),

@@ -73,7 +73,7 @@ def poll_while_idle(client: Client) -> None:
 
 
 def read_cut_answers(client: Client) -> None:
-    inbox, feed = UID + 2, client.feed(lambda id, after, _: read(id, after, 1))
+    inbox, feed = UID + 2, client.feed(lambda id, after, _: read(id, after, 1), trust_settles=True)
     for _ in range(3):
         client.write(inbox, table[inbox].append)
     assert brief(feed.sync(inbox)) == ([1, 2, 3], "3", False)

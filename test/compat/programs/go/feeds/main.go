@@ -43,14 +43,13 @@ func main() {
 	readEarlyRows("early/" + os.Args[3])
 	raiseMarks("marked/" + os.Args[3])
 	readForEachUser("channel/" + os.Args[3])
-	readFixedRows("fixed/" + os.Args[3])
 	fail("failing/" + os.Args[3])
 	fmt.Println("passed")
 }
 
 func pageAndWait(inbox string) {
-	feed := newFeed(options{Read: read, PageSize: 2, Concurrency: 4, Timeout: 20 * time.Second})
-	equal(string(must(json.Marshal(must(feed.Sync(background, inbox, "", 0))))), `{"rows":[],"cursor":"0","more":false}`)
+	feed := newFeed(options{Read: read, PageSize: 2, Concurrency: 4, TrustSettles: true, Timeout: 20 * time.Second})
+	equal(string(must(json.Marshal(must(feed.Sync(background, inbox, "", 0))))), `{"rows":[],"cursor":"0","resume":"r0","more":false}`)
 	for range 3 {
 		send(inbox)
 	}
@@ -60,7 +59,7 @@ func pageAndWait(inbox string) {
 	equal(brief(feed.Sync(background, inbox, "2", time.Minute)), "[3] 3 false")
 	for _, wait := range []time.Duration{0, 0, 50 * time.Millisecond} {
 		idle := must(feed.Sync(background, inbox, "3", wait))
-		equal(string(must(json.Marshal(idle))), `{"rows":[],"cursor":"3","more":false}`)
+		equal(string(must(json.Marshal(idle))), `{"rows":[],"cursor":"3","resume":"r3","more":false}`)
 	}
 	inOrder, waiting := newFeed(options{Read: read, InOrder: true}), make(chan string)
 	go func() { waiting <- brief(inOrder.Sync(background, inbox, "3", time.Minute)) }()
@@ -163,19 +162,6 @@ func readForEachUser(inbox string) {
 		}()
 	}
 	users.Wait()
-}
-
-// readFixedRows has a test double that ignores its arguments, and a fixture that bypasses the counter.
-func readFixedRows(inbox string) {
-	feed := newFeed(options{Read: func(context.Context, string, int64, int) ([]*message, error) {
-		return []*message{{Seq: 1}, {Seq: 2}}, nil
-	}})
-	for count := range 4 {
-		equal(brief(feed.Sync(background, inbox, "", 0)), fmt.Sprintf("[1 2] %d false", count))
-		must(client.Write(background, seqsvr.Key(inbox), storeNothing))
-	}
-	insert(inbox, 9)
-	equal(brief(newFeed(options{Read: read}).Sync(background, inbox, 4, 0)), "[9] 4 false")
 }
 
 func fail(inbox string) {

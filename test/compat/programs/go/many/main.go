@@ -39,7 +39,7 @@ func failIndividually() {
 	}
 	cursors := map[string]string{"news": "", "idle": "1", "empty": "0", "wrong": "x", "broken": "0"}
 	var got result = must(newFeed(0).SyncMany(background, maps.All(cursors)))
-	page := seqsvr.Page[int64]{Rows: []int64{1}, Cursor: "1"}
+	page := seqsvr.Page[int64]{Rows: []int64{1}, Cursor: "1", Resume: "r1"}
 	equal(got.Pages, []seqsvr.IDPage[string, int64]{{ID: "news", Page: page}})
 	failures := map[string]seqsvr.IDFailure[string]{}
 	for _, failure := range got.Errors {
@@ -50,7 +50,7 @@ func failIndividually() {
 	equal(failures["broken"].Code, "UNAVAILABLE")
 	equal(errors.Is(failures["broken"].Err, errDatabase), true)
 	text := string(must(json.Marshal(got)))
-	equal(strings.HasPrefix(text, `{"pages":[{"id":"news","rows":[1],"cursor":"1","more":false}],"errors":[`), true)
+	equal(strings.HasPrefix(text, `{"pages":[{"id":"news","rows":[1],"cursor":"1","resume":"r1","more":false}],"errors":[`), true)
 	equal(strings.Contains(text, "private"), false)
 }
 

@@ -78,7 +78,7 @@ func pollWhileIdle(inbox string) {
 func readCutAnswers(inbox string) {
 	feed := newFeed(options{Read: func(ctx context.Context, id string, after int64, _ int) ([]int64, error) {
 		return read(ctx, id, after, 1)
-	}})
+	}, TrustSettles: true})
 	for range 3 {
 		send(inbox)
 	}
