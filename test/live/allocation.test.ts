@@ -99,6 +99,7 @@ describe('allocation while a section owner is paused, partitioned or killed', fu
     if (clocks !== undefined) rmSync(clocks, { recursive: true });
   });
 
+  // Checks rule 19.
   it('rejects requests that waited in a paused owner for two leases', async () => {
     const sections = await cluster.sectionsOf(VICTIM, 'alloc-2');
     const channel = new GrpcChannel({ address: cluster.addressOf(VICTIM), clock: systemClock });

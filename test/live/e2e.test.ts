@@ -149,6 +149,7 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
     await expectAllAbove(before);
   });
 
+  // Checks invariant 0, invariant 1, invariant 6 and Raft hazard 49.
   it('returned unique, ordered numbers throughout', async () => {
     await workload.stop();
     // The run is valid only if a final call on every uid succeeds after all faults are healed.

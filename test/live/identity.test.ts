@@ -50,6 +50,7 @@ describe('a real cluster whose stores lose their directories', function () {
     return outcome;
   }
 
+  // Checks rule 35.
   it('allocates nothing after all stores start on empty directories, until the old ones are back', async () => {
     expect(await cluster.stop('alloc-1')).to.equal(0);
     await restartStores((dataDir) => renameSync(dataDir, `${dataDir}-unmounted`));

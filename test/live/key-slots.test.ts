@@ -42,6 +42,7 @@ describe('key slots of two real sets, through seqctl', function () {
 
   after(() => Promise.all([home?.dispose(), west?.dispose()]));
 
+  // Checks rule 46.
   it('need keys enable --bump after a forced recovery, even if the config sets keySlots', async () => {
     await home.killAll();
     home.editConfig('store-1', (file) => ({ ...file, keySlots: 64 }));

@@ -53,6 +53,7 @@ describe('a real group of StoreSvr whose members change under load', function ()
     await cluster?.dispose({ keep: hasFailed });
   });
 
+  // Checks Raft hazard 28.
   it('grows from three to five voters, each a learner first', async () => {
     for (const name of ['store-4', 'store-5']) {
       const address = await cluster.startJoiner(name);
@@ -119,6 +120,7 @@ describe('a real group of StoreSvr whose members change under load', function ()
     await untilAgreed();
   });
 
+  // Checks Raft hazard 31.
   it(`survives kill -9 during a snapshot install, ${KILLS_DURING_INSTALL} times in a row`, async () => {
     const [victim = ''] = await followers();
     const { lastIndex } = await cluster.storeStatus(victim);
@@ -150,6 +152,7 @@ describe('a real group of StoreSvr whose members change under load', function ()
     await untilAgreed();
   });
 
+  // Checks rule 26 and Raft hazard 37.
   it('quarantines a corrupt store until member replace re-adds it', async () => {
     const [victim = ''] = await followers();
     const before = (await member(victim)).nodeUuid;
@@ -176,6 +179,7 @@ describe('a real group of StoreSvr whose members change under load', function ()
     await untilAgreed();
   });
 
+  // Checks Raft hazard 29.
   it('does not let a store vote from a stale copy of its directory', async () => {
     const [victim = ''] = await followers();
     const { nodeUuid } = await member(victim);
@@ -199,6 +203,7 @@ describe('a real group of StoreSvr whose members change under load', function ()
     await untilAgreed();
   });
 
+  // Checks Raft hazard 49.
   it('has lost no acknowledged raise, and all replicas are the same', async () => {
     await load.untilMore(200);
     await load.stop();

@@ -80,6 +80,7 @@ describe('the life cycle of two sets', function () {
     expect(failedOf(history.operations)).to.deep.equal([]);
   });
 
+  // Checks rule 38.
   it('rejects a key import into a --rehearsal cluster, and linking it to production', async () => {
     const { cluster: rehearsal } = await restore(WEST, await save(west), '--rehearsal');
     writeFileSync(rehearsal.path('keys.csv'), `biz_tag,max_id\n${KEY},9000000000\n`);
@@ -96,6 +97,7 @@ describe('the life cycle of two sets', function () {
     expect(await post(home, 'keys:next', { key: KEY })).to.equal(keySeqs.at(-1)! + 1n);
   });
 
+  // Checks rule 37.
   it('reports a set that serves keys after a restore from before set add, until it is re-added', async () => {
     const seeds = west.endpoints;
     await west.killAll();

@@ -83,6 +83,7 @@ describe('AllocSvrs under a supervisor', function () {
     expect(backMs.at(-1)).to.be.below(BACK_WITHIN_MS);
   });
 
+  // Checks rule 27.
   it('the workers exit when the supervisor is killed', async () => {
     const pids = Array.from({ length: WORKERS }, (_, at) => workerPid(cluster, `alloc-1-${at + 1}`));
     await cluster.kill('alloc-1');

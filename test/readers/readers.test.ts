@@ -53,6 +53,7 @@ describe('8 writer processes and 50 readers on a real cluster', function () {
     expect(result.missedCount).to.be.above(0);
   });
 
+  // Checks rule 46.
   it('miss none of 100,000 with write and follow, through slow writers, crashes, drains and pauses', async () => {
     const result = await runLoad(cluster, { ...SETTINGS, recordCount: 100_000, isPlain: false, hasFaults: true });
     console.log(`      ${showLoad(result)}`);

@@ -164,11 +164,13 @@ for (const database of DATABASES) {
     };
     for (const [name, form] of Object.entries(mixtures)) {
       for (const isolation of ['READ COMMITTED', 'REPEATABLE READ']) {
+        // Checks rule 46.
         it(`makes the reader wait for a writer that holds the lock, with ${name} under ${isolation}`, async () => {
           await isolate(isolation);
           expect(await readerInBetween(form), violation('a reader missed a record')).to.equal('read');
         });
 
+        // Checks rule 46.
         it(`rejects a writer that the reader has overtaken, with ${name} under ${isolation}`, async () => {
           await isolate(isolation);
           expect(await readerFirst(form), violation('a record was stored behind a reader')).to.equal('refused');
@@ -270,6 +272,7 @@ for (const database of DATABASES) {
       ).to.equal('missed');
     });
 
+    // Checks rule 46.
     it('misses the record if a missing row counts as mark 0', async () => {
       const lock =
         'BEGIN; SELECT 1 WHERE COALESCE((SELECT mark FROM marks ' +
@@ -287,6 +290,7 @@ for (const database of DATABASES) {
       ).to.equal('missed');
     });
 
+    // Checks rule 46.
     it('misses the record if the raising transaction reads, under REPEATABLE READ', async () => {
       await isolate('REPEATABLE READ');
       expect(

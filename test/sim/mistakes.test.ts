@@ -56,6 +56,7 @@ describe('simulated sets under operator mistakes', function () {
     });
   }
 
+  // Checks rule 7.
   it('follows a restored cluster whose generation is below that of a jump after its snapshot', async () => {
     const faults = [
       { atMs: 0, kind: 'rehearsalAtAddresses', dice: 57_368_723 },

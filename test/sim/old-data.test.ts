@@ -118,6 +118,7 @@ describe('simulated stores with old data', function () {
   // The CI gate runs these tests on spare CPU only, so they rely on the job's time limit instead of a timeout.
   this.timeout(0);
 
+  // Checks rule 43.
   it('repeat no number if every disk returns to a copy of another age', async () => {
     let quarantineCount = 0;
     await forEachSeed(async (run) => {
@@ -142,6 +143,7 @@ describe('simulated stores with old data', function () {
   });
 
   for (const absence of ['stopped', 'cut off'] as const)
+    // Checks rule 45.
     it(`keep the jump of a restored majority when its healthy peer, which was ${absence}, returns`, () =>
       forEachSeed(async (run) => {
         const { set, site, random } = run;
@@ -167,6 +169,7 @@ describe('simulated stores with old data', function () {
         expect(run.jumpCount).to.equal(1);
       }));
 
+  // Checks rule 45.
   it('quarantine themselves instead of installing a snapshot from before their jump', () =>
     forEachSeed(async (run) => {
       const { set, site, random } = run;
@@ -185,6 +188,7 @@ describe('simulated stores with old data', function () {
       expect(follower.disk.quarantine?.reason).to.include("the leader's state is of generation");
     }, 1));
 
+  // Checks rule 44.
   it('do not jump in twenty elections if one clock is an hour ahead or behind', () =>
     forEachSeed(async (run, seed) => {
       const wrong = run.random.pick(run.set.stores);
@@ -198,6 +202,7 @@ describe('simulated stores with old data', function () {
       expect([run.jumpCount, leaders.has(wrong.name)]).to.deep.equal([0, true]);
     }));
 
+  // Checks rule 43.
   it('keep the order of numbers if all stores restart with a wrong date while the owners hold leases', () =>
     forEachSeed(async (run) => {
       const { set, site, production, random } = run;
@@ -211,6 +216,7 @@ describe('simulated stores with old data', function () {
       await run.take();
     }));
 
+  // Checks rule 44.
   it('jump after a loss of the quorum for four minutes, but not for one', () =>
     forEachSeed(async (run) => {
       const { set, site, random } = run;
@@ -228,6 +234,7 @@ describe('simulated stores with old data', function () {
       }
     }, 1));
 
+  // Checks rule 46.
   it('wait for an administrator before a jump past 2^31, and serve by themselves once the clock is corrected', () =>
     forEachSeed(async (run) => {
       const { set, site, random } = run;

@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process';
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { existsSync, globSync, readdirSync, readFileSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path/posix';
 import { expect } from 'chai';
 import { EXCERPT } from '../harness/blocks.ts';
@@ -8,10 +8,7 @@ import { skip } from '../harness/skip.ts';
 
 /** `alloc/node.ts:tryNext`: a file below src and a name in it. */
 const PLACE = /`((?:[\w-]+\/)+[\w-]+\.ts):(\w+)`/g;
-/** `test/unit/x.test.ts` "a sentence": a test file and the name of a test, or of a group of tests, in it. */
-const PROOF = /`(test\/[\w/.-]+\.ts)`\s+"([^"]+)"/g;
-/** Further names in the file named last. */
-const MORE = /^,\s+"([^"]+)"/;
+const TEST_FILE = /`(test\/[\w/.-]+\.ts)`/g;
 const CODE_BLOCK = /^ *```[\s\S]*?^ *```/gm;
 
 const MANUAL = ['.', 'docs', ...foldersIn('docs')].flatMap((folder) => pagesIn(folder));
@@ -52,28 +49,24 @@ describe('documents', () => {
     });
   }
 
-  for (const [page, least] of [
-    ['docs/internals/verification.md', 0],
-    ['docs/internals/raft-hazards.md', 75],
-    ['docs/internals/rules.md', 280],
-    ['docs/reference/compatibility.md', 20],
+  it('names only test files that exist', () => {
+    const named = PAGES.flatMap((page) => [...textOf(page).matchAll(TEST_FILE)].map(([, file = '']) => file));
+    expect(named.length).to.be.above(50);
+    expect(named.filter((file) => !existsSync(file))).to.deep.equal([]);
+  });
+
+  for (const [kind, page, entry] of [
+    ['invariant', 'rules', /^(\d)\. /gm],
+    ['rule', 'rules', /^\*\*(\d+a?)\. /gm],
+    ['Raft hazard', 'raft-hazards', /^\*\*(\d+)\. /gm],
   ] as const) {
-    it(`${page} quotes only test files and titles that exist`, () => {
-      const proofs = proofsIn(readFileSync(page, 'utf8'));
-      expect(proofs.length).to.be.greaterThan(least);
-      for (const { file, name } of proofs) {
-        expect(existsSync(file), `${file}: no such file`).to.equal(true);
-        expect(readFileSync(file, 'utf8'), `${page} names a test of ${file}`).to.include(name);
-      }
+    it(`lists each ${kind} once, and exactly those that the tests cite`, () => {
+      const listed = [...readFileSync(`docs/internals/${page}.md`, 'utf8').matchAll(entry)].map(([, number]) => number);
+      const cited = citations().flatMap((line) => [...line.matchAll(new RegExp(`${kind} (\\d+a?)`, 'g'))]);
+      expect(listed.length).to.be.above(6);
+      expect(listed).to.have.members([...new Set(cited.map(([, number]) => number))]);
     });
   }
-
-  it('lists every Raft hazard once, each with a test', () => {
-    const text = readFileSync('docs/internals/raft-hazards.md', 'utf8');
-    const rows = [...text.matchAll(/^\*\*(\d+)\. .*(?:\n.+)*/gm)];
-    expect(rows.map(([, number]) => Number(number))).to.deep.equal(Array.from({ length: 49 }, (_, at) => at + 1));
-    for (const [row] of rows) expect(proofsIn(row), row).to.have.length.greaterThan(0);
-  });
 
   it('links to files and headings that exist', () => {
     let count = 0;
@@ -199,16 +192,7 @@ function htmlAnchorsOf(page: string): string[] {
   return [...textOf(page).matchAll(/<a id="([^"]+)"/g)].map(([, id = '']) => id);
 }
 
-function proofsIn(text: string): { readonly file: string; readonly name: string }[] {
-  const found = [];
-  for (const match of text.matchAll(PROOF)) {
-    const [whole, file = '', name = ''] = match;
-    found.push({ file, name });
-    let rest = text.slice(match.index + whole.length);
-    for (let more = MORE.exec(rest); more !== null; more = MORE.exec(rest)) {
-      found.push({ file, name: more[1]! });
-      rest = rest.slice(more[0].length);
-    }
-  }
-  return found;
+/** The comments in which tests say what they check, such as `// Checks rule 2.` */
+function citations(): string[] {
+  return globSync('test/**/*.ts').flatMap((file) => readFileSync(file, 'utf8').match(/^ *\/\/ Checks .*/gm) ?? []);
 }

@@ -15,6 +15,7 @@ async function settleFirst({ table, reserve }: Scene, id: string, name: string):
 }
 
 const RECENT_NUMBERS: Scenarios = {
+  // Checks rule 46.
   async 'delivers a row that is committed after its settle, and loses it only if settles are trusted'(scene) {
     const { a, write, until, pause } = scene;
     for (const trustSettles of [false, true]) {
@@ -37,6 +38,7 @@ const RECENT_NUMBERS: Scenarios = {
     }
   },
 
+  // Checks rule 46.
   async 'delivers every row from a replica that lags, also with the mark'({ a, table, open, write, until, pause }) {
     table.lagMs = 300;
     const feed = await open();
@@ -169,6 +171,7 @@ const RESUMING: Scenarios = {
     expect(scene.nowMs() - startMs, 'the device does not spin').to.be.at.least(950);
   },
 
+  // Checks rule 46.
   async 'never lets a resume move the cursor, and rejects one that was altered'(scene) {
     const { a, write } = scene;
     const first = BigInt(await write(a, 'first'));

@@ -106,6 +106,7 @@ describe('linearizability search', () => {
     compare(keyValue, (random) => randomCalls(random, keyValueCall), 20_000);
   });
 
+  // Checks invariant 0.
   it('agrees with the exhaustive search and the exact check on 20,000 random histories', function () {
     this.timeout(30_000);
     const random = new SeededRandom(5);

@@ -173,6 +173,7 @@ describe('a graceful shutdown with AllocNode.drain()', () => {
       expect(fixture.state.sections.every(({ owner }) => owner === undefined)).to.equal(true);
     };
 
+    // Checks rule 16a.
     it('saves the counters BEFORE the release, so a restart causes no jump', async () => {
       fixture.failures.set('release', new SeqError('UNAVAILABLE', 'no leader'));
       drain(a);
@@ -193,6 +194,7 @@ describe('a graceful shutdown with AllocNode.drain()', () => {
       expect(typesOf(a)).to.include('handoffInstalled');
     });
 
+    // Checks rule 16a.
     it('delays the release until the counters are on disk', async () => {
       fixture.saveMs = 300;
       drain(a);
@@ -231,6 +233,7 @@ describe('a graceful shutdown with AllocNode.drain()', () => {
       expect(fixture.current(b, 0, 5)).to.deep.equal({ seq: 9n - 1n, exact: true, epoch: 2 });
     });
 
+    // Checks rule 16a.
     it('ignores a stale counters file', async () => {
       await stopAll();
       const old = a.file;
@@ -248,6 +251,7 @@ describe('a graceful shutdown with AllocNode.drain()', () => {
       expect(typesOf(a)).to.include('handoffFellBack');
     });
 
+    // Checks rule 16a.
     it('ignores a counters file with the right epoch but the wrong digest', async () => {
       await stopAll();
       const counters = new SectionCounters({ uidCount: 3000, base: 0n as Seq, maxSeq: 100n as Seq });

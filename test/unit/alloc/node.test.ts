@@ -242,6 +242,7 @@ describe('AllocNode', () => {
         'when the date was set forward by an hour': [() => clock.jumpWall(3_600_000), 'clockJumped'],
       };
       for (const [name, [happen, type]] of Object.entries(anomalies)) {
+        // Checks rule 31.
         it(`${name}: rejects queued calls until a later renewal succeeds`, async () => {
           await started(0);
           store.held.add('renew');
@@ -261,6 +262,7 @@ describe('AllocNode', () => {
       }
     });
 
+    // Checks rule 31.
     it('serves queued calls after a lag within the lease, and none after a longer one', async () => {
       await started(0);
       store.held.add('renew');
@@ -313,6 +315,7 @@ describe('AllocNode', () => {
       ]);
     });
 
+    // Checks rule 11.
     it('can expire and be renewed without a gap in the counters', async () => {
       await started(0);
       expect(next(0, { count: 7 })).to.equal(1n);
@@ -324,6 +327,7 @@ describe('AllocNode', () => {
   });
 
   describe('routing tables', () => {
+    // Checks rule 4.
     it('are ignored unless they are newer than all earlier ones', async () => {
       await started(0);
       const old = store.assignment();
@@ -334,6 +338,7 @@ describe('AllocNode', () => {
       expect(next(0)).to.equal('NOT_OWNER');
     });
 
+    // Checks rule 12.
     it('revoke a section permanently: A -> B -> A starts above all earlier numbers', async () => {
       await started(0);
       next(0, { count: 60 });
@@ -365,6 +370,7 @@ describe('AllocNode', () => {
       expect(next(0)).to.equal('NOT_OWNER');
     });
 
+    // Checks rule 8.
     it('end this incarnation if their generation is higher', async () => {
       await started(0);
       store.generation += 1;
@@ -526,6 +532,7 @@ describe('AllocNode', () => {
       expect(next(0, { floor: 5n })).to.equal(6n);
     });
 
+    // Checks rule 25.
     it('above the counter fails only that call', async () => {
       await started(0);
       next(0, { count: 5 });
@@ -545,6 +552,7 @@ describe('AllocNode', () => {
       expect(alarms()).to.deep.equal([0, 49]);
     });
 
+    // Checks rule 25.
     it('above the counter triggers at most one ownership check a second', async () => {
       await started(0);
       for (let call = 0; call < 50; call++) refusal(0, { floor: 600n });
@@ -557,6 +565,7 @@ describe('AllocNode', () => {
       expect(fatal).to.deep.equal([]);
     });
 
+    // Checks rule 25.
     it('above the counter ends this incarnation if the store then denies ownership', async () => {
       await started(0);
       // The table that would say so does not get through.
@@ -580,6 +589,7 @@ describe('AllocNode', () => {
       expect(next(0)).to.equal('UNAVAILABLE');
     });
 
+    // Checks rule 25.
     it('above the counter does not block other calls while the ownership check is unanswered', async () => {
       await started(0);
       for (const failure of [UNKNOWN, new SeqError('UNAVAILABLE', 'no leader')]) {
@@ -591,6 +601,7 @@ describe('AllocNode', () => {
       expect(fatal).to.deep.equal([]);
     });
 
+    // Checks rule 25.
     it('is also enforced for a call that needs a raise', async () => {
       await started(0);
       store.held.add('raise');
@@ -630,6 +641,7 @@ describe('AllocNode', () => {
       expect(store.confirms).to.deep.equal([[{ section: 0, epoch: 1 }]]);
     });
 
+    // Checks rule 29.
     it('rejects a call after ownership is lost, even if a wrong clock still shows a lease', async () => {
       await started(0);
       store.failures.set('renew', UNKNOWN);
@@ -640,6 +652,7 @@ describe('AllocNode', () => {
       expect(next(0)).to.equal(2n);
     });
 
+    // Checks rule 29.
     it('does not rely on a round that started before the call arrived', async () => {
       await started(0);
       store.held.add('confirm');
@@ -657,6 +670,7 @@ describe('AllocNode', () => {
       expect(store.confirms).to.have.length(2);
     });
 
+    // Checks rule 30.
     it('takes no number from an epoch that was sealed during the round', async () => {
       await started(0);
       store.held.add('confirm');
@@ -671,6 +685,7 @@ describe('AllocNode', () => {
       expect(await waiting).to.equal('UNAVAILABLE');
     });
 
+    // Checks rule 30.
     it('takes no number from a later epoch than the confirmed one', async () => {
       await started(0);
       store.held.add('confirm');
@@ -892,6 +907,7 @@ describe('AllocNode', () => {
       expect(refusal(0)).to.deep.include({ code: 'NOT_OWNER', redirect: { id: 'b', address: 'b:1' } });
     });
 
+    // Checks rule 13.
     it('stays sealed even if the release fails, and retries with identical values', async () => {
       await started(0);
       next(0, { count: 42 });
@@ -921,6 +937,7 @@ describe('AllocNode', () => {
       expect(node.sectionCount).to.equal(0);
     });
 
+    // Checks rule 14.
     it('ends this incarnation if the release is refused while it still owns the section', async () => {
       await started(0);
       next(0);

@@ -137,6 +137,7 @@ describe('arbiter', () => {
     }
   }
 
+  // Checks rule 21.
   it('reassigns the sections of a silent owner exactly when the lease wait ends', async () => {
     begin(viewOf([A, B], ownedRanges([2, a], [2, b])));
     await pass(1_000, a, b);
@@ -155,6 +156,7 @@ describe('arbiter', () => {
     ]);
   });
 
+  // Checks rule 21.
   it('starts the lease wait at its election for an owner that never renews', async () => {
     begin(viewOf([A, B], ownedRanges([2, a], [2, b])));
     await pass(WAIT_MS - 1, b);
@@ -176,6 +178,7 @@ describe('arbiter', () => {
     expect(port.told.length).to.equal(1);
   });
 
+  // Checks rule 9.
   it('waits for the lease of a superseded incarnation, even if its successor is alive', async () => {
     const newer = candidate('a1', 2);
     begin(viewOf([newer, B], ownedRanges([2, a], [2, b])));
@@ -205,6 +208,7 @@ describe('arbiter', () => {
     expect(port.told).to.deep.equal(['assign 0+4 a2']);
   });
 
+  // Checks rule 22.
   it('rejects renewals of an owner while its reassignment is pending', async () => {
     for (const outcome of [undefined, new SeqError('UNAVAILABLE', 'refused')]) {
       begin(viewOf([A, B], ownedRanges([2, a], [2, b])));
@@ -222,6 +226,7 @@ describe('arbiter', () => {
     }
   });
 
+  // Checks rule 22.
   it('stops renewing a lease in the same step that decides to reassign', async () => {
     begin(viewOf([A, B], ownedRanges([2, a], [2, b])));
     let couldRenew: boolean | undefined;
@@ -247,6 +252,7 @@ describe('arbiter', () => {
     expect(port.decisions.length).to.be.within(3, 22);
   });
 
+  // Checks rule 22.
   it('ignores a late result of a decision from an earlier term', async () => {
     begin(viewOf([A, B], ownedRanges([2, a], [2, b])));
     port.isSlow = true;
@@ -386,6 +392,7 @@ describe('arbiter', () => {
     expect(arbiter.heardMsAgo(incarnation('a3'))).to.equal(undefined);
   });
 
+  // Checks rule 10.
   it('reassigns the sections of an incarnation immediately when it is reported dead', async () => {
     begin(viewOf([A, B], ownedRanges([2, a], [2, b])));
     await pass(1_000, a, b);
@@ -394,6 +401,7 @@ describe('arbiter', () => {
     expect(port.told).to.deep.equal(['assign 0+2 a2']);
   });
 
+  // Checks rule 23.
   it('uses the committed wait after the lease was lowered', async () => {
     begin(viewOf([A, B], ownedRanges([2, a], [2, b]), { waitMs: WAIT_MS * 2, leaseNumber: 1 }));
     await pass(WAIT_MS * 2 - 1, b);
@@ -425,11 +433,13 @@ describe('arbiter', () => {
       expect([port.current?.oldWriteWaitMs, arbiter.loweringLeftMs()]).to.deep.equal([undefined, 0]);
     };
 
+    // Checks rule 46.
     it("ends after the lease's wait plus the readers' old wait", async () => {
       beginLowering();
       await expectEndAfter(WAIT_MS + OLD_MS);
     });
 
+    // Checks rule 46.
     it('includes the wait of a longer former lease, even if that wait is shortened meanwhile', async () => {
       beginLowering(WAIT_MS * 2);
       await expectEndAfter(WAIT_MS * 2 + OLD_MS);

@@ -48,6 +48,7 @@ describe('liveness', () => {
     expect(liveness.isLive(A, clock.now(), TERMS)).to.equal(false);
   });
 
+  // Checks invariant 3.
   it('never reports an incarnation as both alive and expired, whatever the clocks do', () => {
     liveness.recordRenewal(A, clock.now());
     for (const change of [

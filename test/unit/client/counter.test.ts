@@ -45,6 +45,7 @@ describe('client/counter', () => {
 
     const rows: [name: string, script: ScriptedCluster['script'], tookMs: number, stored: bigint[]][] = [
       [
+        // Checks rule 46.
         'writes again if the owner reports late, regardless of the local clock',
         [reserved(5n), verdict('late', 5n)],
         0,
@@ -63,11 +64,13 @@ describe('client/counter', () => {
         [5n],
       ],
       [
+        // Checks rule 46.
         'writes again if the verdict is unknown and the local clock has reached the timeout',
         [reserved(5n), verdict('unknown', 0n)],
         2_000,
         [5n, 9n],
       ],
+      // Checks rule 46.
       ['measures the timeout from the first send', ['lost', reserved(5n), verdict('unknown', 0n)], 1_100, [5n, 9n]],
       ['does not store under an expired reservation', [reserved(5n, 0), verdict('inTime', 5n)], 0, [9n]],
       ['does not count the time that settling takes', [reserved(5n), 'lost', verdict('unknown', 0n)], 1_900, [5n]],
@@ -81,6 +84,7 @@ describe('client/counter', () => {
       });
     }
 
+    // Checks rule 46.
     it('keeps its id for retries and the settle, and takes a new one for a new round', async () => {
       cluster.script = ['lost', reserved(5n), verdict('late', 5n), ...again];
       await write(0);
@@ -88,12 +92,14 @@ describe('client/counter', () => {
       expect(ids.map((id) => ids.indexOf(id))).to.deep.equal([0, 0, 0, 3, 3]);
     });
 
+    // Checks rule 46.
     it('stores nothing under a number that is not reserved', async () => {
       cluster.script = [{ seq: 5n }, { seq: 5n }];
       const write = cluster.client.uid(1).write(() => expect.fail('the record was stored'));
       expect(await cluster.after(write)).to.include({ code: 'PROTOCOL' });
     });
 
+    // Checks rule 46.
     it('never settles after the write callback fails', async () => {
       const error = new Error('connection lost during COMMIT');
       cluster.script = [...again];
@@ -166,6 +172,7 @@ describe('client/counter', () => {
     const next = (key: string, options?: { strict?: boolean; floor?: bigint }) =>
       cluster.after(cluster.client.key(key).next(options), 1_200);
 
+    // Checks rule 46.
     it('is sent to its owner as unnormalised bytes, never as a uid, with STRICT and floor', async () => {
       cluster.table = withKeys(1);
       cluster.script = [{ seq: 4n }];
@@ -175,6 +182,7 @@ describe('client/counter', () => {
       expect(frame).to.deep.include({ uids: [], strict: true, floors: [3n] });
     });
 
+    // Checks rule 46.
     it('is not sent without key slots, and works as soon as they are enabled', async () => {
       expect(await next('a'))
         .to.include({ code: 'INVALID_ARGUMENT' })
@@ -218,6 +226,7 @@ describe('client/counter', () => {
       });
     }
 
+    // Checks rule 46.
     it('accepts a different key hash only from a new generation', async () => {
       const versions: unknown[] = [];
       for (const table of [withKeys(1), withKeys(2, 1), withKeys(3, 1, 8)]) {

@@ -36,6 +36,7 @@ describe('arbiterPortOf', () => {
     ['is superseded but still owns sections', [run('a1', 2)]],
     ['was also registered under that other name', [impostor]],
   ] as const) {
+    // Checks rule 27.
     it(`view ignores a death reported under another name if the incarnation ${situation}`, () => {
       const store = TestReplica.with(A, B);
       store.assign(A, 0, 20);

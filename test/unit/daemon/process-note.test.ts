@@ -50,6 +50,7 @@ describe('ProcessNote', () => {
   });
   afterEach(() => rmSync(folder, { recursive: true, force: true }));
 
+  // Checks rule 27.
   it('proves the death of a process that has exited, until it is removed', () => {
     expect([note.provenDead(), note.provenDead(ALLOC.clusterId)]).to.deep.equal([ALLOC, ALLOC]);
     note.remove();
@@ -63,6 +64,7 @@ describe('ProcessNote', () => {
     });
   }
 
+  // Checks rule 27.
   it('proves nothing about a process that may not be signalled', () => {
     const kill = process.kill.bind(process);
     process.kill = () => {

@@ -184,6 +184,7 @@ describe('runProcess', () => {
     expect(node.stops()).to.equal(1);
   });
 
+  // Checks rule 27.
   it('exits immediately with 1 when its supervisor disconnects', async () => {
     const node = await running(true);
     node.raise('disconnect');

@@ -5,6 +5,7 @@ const ENTRY = { seq: 101n, id: 'a' };
 const RANGE = { after: 100n, upTo: 101n };
 
 describe('examples/fence as a conditional write', () => {
+  // Checks rule 46.
   it('rejects an append when a reader raises the mark between its check and its write', async () => {
     const item = memoryItem();
     expect(await Promise.all([read(item, RANGE), append(item, ENTRY)])).to.deep.equal([[], false]);

@@ -29,12 +29,14 @@ describe('keys', () => {
     }
   });
 
+  // Checks rule 46.
   it('sipHashLow matches the SipHash-2-4 reference vectors, also at a buffer offset', () => {
     const padded = Uint8Array.of(0xff, 0xff, 0xff, ...BYTES);
     expect(VECTORS.map((_, size) => keys.sipHashLow(SECRET, padded, 3, 3 + size) >>> 0)).to.deep.equal(VECTORS);
     expect(keys.sipHashLow(Buffer.alloc(16, 0xfe), Buffer.alloc(511, 0xf3), 0, 511) >>> 0).to.equal(0x89cb5a21);
   });
 
+  // Checks rule 46.
   it('locateKey derives the slot from the secret, in a section after the uid sections', () => {
     const key = BYTES.slice(0, 7);
     // The hash of this key is 0x8b01d137, which is 2332152119.

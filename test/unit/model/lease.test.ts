@@ -53,6 +53,7 @@ describe('Lease', () => {
     }
   });
 
+  // Checks rule 20.
   it('expires by uptime if the date was set back during a suspend', () => {
     const clock = new VirtualClock();
     const lease = Lease.renewed({ sentAt: clock.now(), leaseMs: 3_000 });
@@ -75,6 +76,7 @@ describe('Lease', () => {
 });
 
 describe('LeaseWait', () => {
+  // Checks rule 20.
   it('ends only when the wait has elapsed on all clocks', () => {
     const clock = new VirtualClock();
     const wait = new LeaseWait(clock.now());
@@ -86,6 +88,7 @@ describe('LeaseWait', () => {
     expect(wait.leftMsAt(clock.now(), 3_161)).to.equal(0);
   });
 
+  // Checks rule 24.
   it('restarts at most once when a clock steps back', () => {
     const clock = new VirtualClock();
     const wait = new LeaseWait(clock.now());
@@ -118,6 +121,7 @@ describe('LeaseWait', () => {
     expect(wait.leftMsAt(clock.now(), 3_161)).to.equal(2_000);
   });
 
+  // Checks rule 21.
   it('outlasts the lease, for any two clocks within the drift bound', () => {
     const random = new SeededRandom(5);
     for (let turn = 0; turn < 20_000; turn++) {
@@ -161,6 +165,7 @@ describe('lease terms', () => {
     checkElection({ leaseMs: DEFAULT_LEASE_TERMS.leaseMs, electionMaxMs: 1_000 });
   });
 
+  // Checks rule 32.
   it('have defaults that let a lease survive an election of two rounds', () => {
     const { everyMs, attemptMs, retryAfterMs } = renewalTimingOf({
       ...DEFAULT_LEASE_TERMS,
@@ -173,6 +178,7 @@ describe('lease terms', () => {
     expect(worstMs).to.be.below(DEFAULT_LEASE_TERMS.leaseMs);
   });
 
+  // Checks rule 32.
   it('tolerate four lost renewals in a row, for any lease and interval', () => {
     for (const leaseMs of [50, 99, 400, 1_000, 3_000, 10_000, 600_000]) {
       for (const renewEveryMs of [10, 100, 500, 60_000]) {
@@ -183,6 +189,7 @@ describe('lease terms', () => {
     }
   });
 
+  // Checks rule 32.
   it('are rejected if unsafe, with the calculation in the message', () => {
     const rows: readonly (readonly [() => void, string])[] = [
       [() => checkRenewal({ leaseMs: 3_000, renewEveryMs: 751 }), '751ms x 4 = 3004ms > 3000ms'],

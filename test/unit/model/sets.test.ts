@@ -30,6 +30,7 @@ describe('model/sets', () => {
   });
 
   const rows: readonly (readonly [string, SetMap, string])[] = [
+    // Checks rule 1.
     ['ranges that overlap', map(set('a', 0n, 100n), set('b', 100n, 200n)), 'overlap at uid 100'],
     ['a range that ends before it begins', map(set('a', 5n, 4n)), 'firstUid <= lastUid'],
     ['a uid past 2^64-1', map(set('a', 0n, 2n ** 64n)), 'lastUid'],

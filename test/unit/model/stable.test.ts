@@ -2,6 +2,7 @@ import { expect } from 'chai';
 import { checkWriteTimeout, stableAfterMsOf, writeTimeoutMsOf } from '../../../src/model/stable.ts';
 
 describe('the write timeout', () => {
+  // Checks rule 46.
   it('is extended for clock drift between writer and reader, plus the margin', () => {
     expect(stableAfterMsOf({ writeTimeoutMs: 1_000, driftPpm: 100_000, marginMs: 7 })).to.equal(1_230);
     expect(stableAfterMsOf({ writeTimeoutMs: 1_000, driftPpm: 0, marginMs: 0 })).to.equal(1_000);

@@ -4,6 +4,7 @@ import { isNewer, isSame, NO_VERSION, showVersion } from '../../../src/model/ver
 describe('version', () => {
   const inOrder = [NO_VERSION, { generation: 5, value: 0 }, { generation: 5, value: 9 }, { generation: 6, value: 1 }];
 
+  // Checks rule 7.
   it('compares the generation first, so a restored cluster supersedes the old one', () => {
     inOrder.forEach((one, at) => {
       inOrder.forEach((other, place) => {

@@ -155,6 +155,7 @@ describe('election', () => {
       });
     }
 
+    // Checks Raft hazard 4.
     it('counts each voter once, and ignores votes of non-members', () => {
       const node = candidate({ voters: [1, 2, 3, 4, 5] });
       for (const from of [2, 2, 2, 9, 8]) node.hear({ from, term: 1, type: 'voteReply', granted: true });
@@ -163,6 +164,7 @@ describe('election', () => {
       expect(node.core.role).to.equal('leader');
     });
 
+    // Checks Raft hazard 4.
     it('counts only the first reply of a voter', () => {
       const node = candidate();
       for (const granted of [false, true]) node.hear({ from: 2, term: 1, type: 'voteReply', granted });
@@ -206,6 +208,7 @@ describe('election', () => {
       });
     }
 
+    // Checks invariant 5.
     it('grants only one vote per term, even after a restart', () => {
       const node = new TestNode();
       node.hear(voteFrom(2, 1));
@@ -214,6 +217,7 @@ describe('election', () => {
       expect(node.sent('voteReply').map(({ granted }) => granted)).to.deep.equal([false]);
     });
 
+    // Checks Raft hazard 1.
     it('persists a vote before sending it, and may vote again after an earlier crash', () => {
       const node = new TestNode({ isDiskSlow: true });
       node.hear(voteFrom(2, 1));
@@ -267,6 +271,7 @@ describe('election', () => {
       expect(stateOf(node.core)).to.include({ role: 'leader', term: 2 });
     });
 
+    // Checks Raft hazard 3.
     it('keeps its vote when it steps down within a term', () => {
       const node = leading();
       node.tick(node.core.options.electionTicks * 2);

@@ -76,6 +76,7 @@ describe('the figures of the Raft paper', () => {
       return cluster;
     }
 
+    // Checks Raft hazard 13.
     it('(c) does not commit entry 2 of term 2 although a majority has it', () => {
       const leader = atC().node(1);
       expect([leader.core.role, leader.core.term, leader.terms]).to.deep.equal(['leader', 4, [1, 2, 4]]);

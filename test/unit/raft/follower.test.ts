@@ -101,6 +101,7 @@ describe('a follower', () => {
     }
   });
 
+  // Checks Raft hazard 15.
   it('does not truncate its log for a stale append', () => {
     const node = following({ terms: [4] });
     node.hear(append({ previous: [1, 4], terms: [4, 4, 4] }));
@@ -109,6 +110,7 @@ describe('a follower', () => {
     expect(node.sent('appendReply').map(({ index }) => index)).to.deep.equal([4, 2]);
   });
 
+  // Checks Raft hazard 17.
   it('drops an append with a gap', () => {
     const node = following();
     const [first, , third] = entriesOf([4, 4, 4]);
@@ -133,6 +135,7 @@ describe('a follower', () => {
       expect(node.appliedTexts).to.deep.equal(['1@4', '2@4', '3@4']);
     });
 
+    // Checks Raft hazard 14.
     it('only up to the last entry that the append matched', () => {
       const node = following({ terms: [1, 2, 3] });
       node.hear(append({ previous: [0, 0], terms: [1], commit: 3 }));
@@ -190,6 +193,7 @@ describe('a follower', () => {
       expect([node.terms, node.sent('appendReply')]).to.deep.equal([[4], []]);
     });
 
+    // Checks Raft hazard 18.
     it('does not mistake the write of replaced entries for that of their replacements (ABA)', () => {
       const node = following({ terms: [1], isDiskSlow: true });
       node.hear(append({ previous: [1, 1], terms: [4], term: 4 }));
@@ -231,6 +235,7 @@ describe('a follower', () => {
       expect([log.commitIndex, log.lastIndex]).to.deep.equal([1, 2]);
     });
 
+    // Checks Raft hazard 32.
     it('treats applied entries as committed, even if the stored commit index lags', () => {
       const node = new TestNode({ terms: [1, 1, 1], hardState: { commitIndex: 1 }, appliedIndex: 2 });
       expect([node.core.log.commitIndex, node.core.log.appliedIndex]).to.deep.equal([2, 2]);

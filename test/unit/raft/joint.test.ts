@@ -61,6 +61,7 @@ describe('joint consensus (Raft 6)', () => {
     });
   });
 
+  // Checks Raft hazard 25.
   it('an outgoing voter still campaigns, and its own vote counts in its half (Raft hazard 25)', () => {
     const node = candidate({ ...JOINT, id: 2 });
     expect([node.core.role, node.disk.hardState.votedFor]).to.deep.equal(['candidate', 2]);
@@ -113,6 +114,7 @@ describe('joint consensus (Raft 6)', () => {
       });
     }
 
+    // Checks Raft hazard 23.
     it('proposes to leave only after the entry that enters it is committed (Raft hazard 23)', () => {
       const leader = settled();
       leader.propose('a');
@@ -123,6 +125,7 @@ describe('joint consensus (Raft 6)', () => {
       expect([leader.members, leader.entries.length]).to.deep.equal(['1 2 4&1 2 3 *', 4]);
     });
 
+    // Checks Raft hazard 23.
     it('stays joint until the entry that leaves it is committed (Raft hazard 23)', () => {
       const leader = settled();
       leader.change('v4 r3');
@@ -135,6 +138,7 @@ describe('joint consensus (Raft 6)', () => {
       expect(leader.members).to.equal('1 2 4');
     });
 
+    // Checks Raft hazard 24.
     it('is left by the next leader if the first one fails (Raft hazard 24)', () => {
       const cluster = new Cluster({ size: 3 });
       const first = cluster.elect(1);
@@ -171,6 +175,7 @@ describe('joint consensus (Raft 6)', () => {
       expect(cluster.node(1).members).to.equal('1 2');
     });
 
+    // Checks Raft hazard 24.
     it('is left at the next applied entry after a failed leadership transfer', () => {
       const leader = settled();
       leader.change('v4 r3');

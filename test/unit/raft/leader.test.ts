@@ -92,6 +92,7 @@ describe('a leader', () => {
       });
     }
 
+    // Checks Raft hazard 19.
     it('counts itself only once its own disk has the entry', () => {
       const leader = leading();
       acknowledge(leader, { from: 2 });
@@ -115,6 +116,7 @@ describe('a leader', () => {
       ).to.deep.equal([[3, 2, 0]]);
     });
 
+    // Checks Raft hazard 19.
     it('may commit an entry before writing it, but applies it only afterwards', () => {
       const leader = leading();
       acknowledge(leader, { from: 2 });
@@ -141,6 +143,7 @@ describe('a leader', () => {
     });
   });
 
+  // Checks Raft hazard 13.
   describe('commits entries of earlier terms only through one of its own term (Raft 5.4.2)', () => {
     const rows: readonly { acknowledged: number; committed: number }[] = [
       { acknowledged: 1, committed: 0 },
@@ -263,6 +266,7 @@ describe('a leader', () => {
   describe('limits uncommitted bytes', () => {
     const command = 'x'.repeat(100);
 
+    // Checks Raft hazard 48.
     it('rejects proposals beyond the limit, and accepts them again when there is room', () => {
       const leader = leading({ maxUncommittedBytes: 299 });
       expect([1, 2, 3].map(() => leader.propose(command).type)).to.deep.equal(['accepted', 'accepted', 'refused']);
@@ -284,6 +288,7 @@ describe('a leader', () => {
     });
   });
 
+  // Checks Raft hazard 14.
   it('caps the commit index in a heartbeat at the match index of the follower', () => {
     const leader = leading();
     leader.propose('a', 'b');

@@ -63,6 +63,7 @@ describe('a learner (thesis 4.2.1)', () => {
   });
 
   for (const type of ['vote', 'preVote'] as const) {
+    // Checks Raft hazard 27.
     it(`grants a ${type} in case it was promoted without knowing`, () => {
       const node = new TestNode({ ...MEMBERS, id: 3 });
       node.hear({ from: 2, term: 2, type, lastIndex: 11, lastTerm: 1, isTransfer: false });

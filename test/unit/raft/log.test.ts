@@ -44,6 +44,7 @@ describe('RaftLog', () => {
     expect([0, 2, 3, 4, 5].map((index) => log.termAt(index))).to.deep.equal([0, 1, 2, 3, undefined]);
   });
 
+  // Checks Raft hazard 17.
   it('rejects an append that leaves a gap', () => {
     expect(() => logOf([1]).log.append(entriesOf([1], 3))).to.throw('entries are contiguous');
   });
@@ -353,6 +354,7 @@ describe('RaftLog', () => {
   describe('after compaction up to index 3, term 2', () => {
     const START = { index: 3, term: 2 };
 
+    // Checks Raft hazard 16.
     it('returns the term of the last compacted entry, but of no earlier one (Raft hazard 16)', () => {
       const { log } = logOf([2, 3], [3], { start: START });
       expect([log.firstIndex, log.lastIndex]).to.deep.equal([4, 6]);

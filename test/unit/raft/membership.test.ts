@@ -15,6 +15,7 @@ const TAKEN = { type: 'confChange', isEmpty: false };
 
 describe('a membership change', () => {
   describe('is replaced with an empty entry', () => {
+    // Checks Raft hazard 22.
     it('while another change is not yet applied', () => {
       const leader = settled();
       leader.change('v4');
@@ -35,6 +36,7 @@ describe('a membership change', () => {
       expect(lastOf(leader)).to.deep.equal(REFUSED);
     });
 
+    // Checks Raft hazard 22.
     it('until the leader has applied all entries that it inherited (Raft hazard 22)', () => {
       const leader = leading({ terms: [1] });
       leader.change('v4');
@@ -173,6 +175,7 @@ describe('a membership change', () => {
       return node;
     }
 
+    // Checks Raft hazard 26.
     it('does not campaign with a committed change that is not yet applied', () => {
       const node = lagging();
       node.tick(100);
@@ -180,6 +183,7 @@ describe('a membership change', () => {
       expect([node.core.role, node.core.log.commitIndex, node.core.log.appliedIndex]).to.deep.equal(['follower', 3, 1]);
     });
 
+    // Checks Raft hazard 26.
     it('ignores TimeoutNow with a committed change that is not yet applied', () => {
       const node = lagging();
       node.hear({ from: 2, term: 1, type: 'timeoutNow' });
@@ -264,6 +268,7 @@ describe('a membership change', () => {
     });
   });
 
+  // Checks Raft hazard 9.
   it('a node that is unaware of its removal does not disrupt the cluster (Raft hazard 9)', () => {
     const cluster = new Cluster({ size: 3 });
     const leader = cluster.elect(1);

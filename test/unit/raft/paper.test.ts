@@ -107,6 +107,7 @@ describe('conformance to the Raft paper', () => {
     [3, 2, false],
   ] as const) {
     const title =
+      // Checks Raft hazard 5.
       'Raft 5.2: a node votes for one candidate per term, ' +
       `so it ${granted ? 'grants' : 'refuses'} node ${from} its vote if votedFor is ${votedFor}`;
     it(title, () => {

@@ -54,12 +54,14 @@ describe('PreVote and CheckQuorum', () => {
       expect(node.sent('preVoteReply').map(({ granted }) => granted)).to.deep.equal([true, true]);
     });
 
+    // Checks Raft hazard 8.
     it('rejects a pre-vote of an earlier term and returns the current term', () => {
       const node = new TestNode({ hardState: { term: 7 } });
       node.hear({ from: 2, term: 3, type: 'preVote', lastIndex: 9, lastTerm: 2 });
       expect(node.sent()).to.deep.equal([{ from: 1, to: 2, term: 7, type: 'preVoteReply', granted: false }]);
     });
 
+    // Checks Raft hazard 6.
     it('adopts the later term of a rejection', () => {
       const node = new TestNode({ hardState: { term: 2 } });
       node.campaign();
@@ -67,6 +69,7 @@ describe('PreVote and CheckQuorum', () => {
       expect([node.core.role, node.core.term]).to.deep.equal(['follower', 7]);
     });
 
+    // Checks Raft hazard 6.
     it('ignores a grant from an earlier round', () => {
       const node = new TestNode({ hardState: { term: 2 } });
       node.campaign();
@@ -74,6 +77,7 @@ describe('PreVote and CheckQuorum', () => {
       expect([node.core.role, node.core.term]).to.deep.equal(['preCandidate', 2]);
     });
 
+    // Checks Raft hazard 7.
     it('a pre-candidate forgets the leader, so it can grant other pre-votes', () => {
       const node = new TestNode({ hardState: { term: 1 } });
       node.hear({ from: 3, term: 1, type: 'heartbeat', commitIndex: 0, readRound: 0 });
@@ -153,6 +157,7 @@ describe('PreVote and CheckQuorum', () => {
       expect([leader.core.role, leader.core.term, cluster.node(3).core.leaderId]).to.deep.equal(['leader', 1, 1]);
     });
 
+    // Checks Raft hazard 7.
     it('a node that can send but not receive cannot depose the leader', () => {
       const cluster = new Cluster({ size: 3 });
       const leader = cluster.elect(1);
@@ -199,6 +204,7 @@ describe('PreVote and CheckQuorum', () => {
       expect(new Set(cluster.nodes.map(({ core }) => core.leaderId)).size).to.equal(1);
     });
 
+    // Checks Raft hazard 7.
     it('a leader that can send but not receive is replaced', () => {
       const cluster = new Cluster({ size: 3 });
       const old = cluster.elect(1);

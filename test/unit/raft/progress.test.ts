@@ -248,6 +248,7 @@ describe('Progress', () => {
     expect([copy.state, copy.match, copy.next]).to.deep.equal(['probe', 0, 31]);
   });
 
+  // Checks Raft hazard 20.
   it('always keeps match below next (Raft hazard 20)', async () => {
     await fc.assert(
       fc.property(

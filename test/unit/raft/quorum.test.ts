@@ -130,6 +130,7 @@ describe('quorum', () => {
     });
     const votes = fc.array(fc.constantFrom(true, false, undefined), { minLength: 10, maxLength: 10 });
 
+    // Checks Raft hazard 21.
     it('commits the largest index that a majority of each voter set has reached', async () => {
       await fc.assert(
         fc.property(half, half, indexes, (incoming, outgoing, known) => {
@@ -165,6 +166,7 @@ describe('quorum', () => {
       );
     });
 
+    // Checks Raft hazard 21.
     it('does not depend on the order of the voters (Raft hazard 21)', async () => {
       await fc.assert(
         fc.property(half, indexes, (ids, known) => {

@@ -10,6 +10,7 @@ describe('random simulations (member changes, snapshots, lossy links, slow disks
   this.timeout(Math.max(60_000, SEEDS * 300));
 
   for (const size of [3, 5]) {
+    // Checks invariant 5.
     it(`${size} nodes: Raft invariants hold after every step, and replicas converge after the faults end`, () => {
       const totals = { leaders: 0, committed: 0, reads: 0, memberships: 0, snapshots: 0 };
       for (let seed = FIRST; seed <= LAST; seed += 1) {

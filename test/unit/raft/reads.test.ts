@@ -43,6 +43,7 @@ describe('ReadIndex (Raft 8, thesis 6.4)', () => {
     expect([leader.reads, leader.core.log.commitIndex]).to.deep.equal([[{ context: 1, index: 1 }], 2]);
   });
 
+  // Checks rule 17 and Raft hazard 42.
   it('a late reply to an earlier round never confirms a later read', () => {
     const leader = settled();
     leader.readIndex(1);
@@ -74,6 +75,7 @@ describe('ReadIndex (Raft 8, thesis 6.4)', () => {
     expect(leader.reads.map(({ context }) => context)).to.deep.equal([1, 2]);
   });
 
+  // Checks Raft hazard 42.
   it('a reply from another term confirms no read', () => {
     const leader = settled({ hardState: { term: 4 } });
     leader.readIndex(1);
@@ -81,6 +83,7 @@ describe('ReadIndex (Raft 8, thesis 6.4)', () => {
     expect(leader.reads).to.deep.equal([]);
   });
 
+  // Checks Raft hazard 41.
   it('starts its round only after the leader has committed an entry of its own term', () => {
     const leader = leading({ terms: [1, 1], hardState: { term: 1, commitIndex: 1 } });
     expect(leader.readIndex(1)).to.equal(true);
@@ -109,6 +112,7 @@ describe('ReadIndex (Raft 8, thesis 6.4)', () => {
     expect(leader.core.earlyReads).to.deep.equal([]);
   });
 
+  // Checks Raft hazard 45.
   it('a single node confirms itself, but not before its no-op is on disk', () => {
     const node = new TestNode({ voters: [1], isDiskSlow: true });
     node.campaign();
@@ -205,6 +209,7 @@ describe('reads on a follower', () => {
 });
 
 describe('pending reads', () => {
+  // Checks Raft hazard 48.
   it('are limited to 10,000, including forwarded and early reads', () => {
     for (const leader of [settled(), leading()]) {
       for (let context = 1; context <= 9_999; context += 1) leader.core.readIndex(context);
@@ -225,6 +230,7 @@ describe('pending reads', () => {
   });
 });
 
+// Checks Raft hazard 43.
 describe('lease reads (off by default)', () => {
   it('are confirmed immediately, without a heartbeat round', () => {
     const leader = settled({ readOnly: 'lease' });
@@ -240,6 +246,7 @@ describe('lease reads (off by default)', () => {
     expect(leader.reads).to.deep.equal([{ context: 7, index: 2 }]);
   });
 
+  // Checks Raft hazard 44.
   it('need a quorum round for the rest of the term after a leadership transfer starts (Raft hazard 44)', () => {
     const leader = settled({ readOnly: 'lease' });
     leader.do((core) => core.transferLeader(2));

@@ -188,6 +188,7 @@ describe('snapshots (Raft 7)', () => {
       ]);
     });
 
+    // Checks Raft hazard 30.
     it('replaces log, state, members, applied index and hard state in one write (Raft hazards 30, 31)', () => {
       const node = following({ terms: [1, 1, 1] });
       node.hear(install(11));
@@ -241,6 +242,7 @@ describe('snapshots (Raft 7)', () => {
       expect([node.core.log.appliedIndex, node.appliedTexts]).to.deep.equal([12, ['a']]);
     });
 
+    // Checks Raft hazard 12.
     it('does not campaign until the snapshot is on disk', () => {
       const node = following({ isDiskSlow: true });
       node.hear(install(11));

@@ -78,6 +78,7 @@ describe('a call that names its target', () => {
     ['its cluster id', { cluster: OWN }, { cluster: undefined }],
     ['its founding id', { founding: { clusterId: OWN } }, { cluster: { clusterId: OWN }, isFounded: false }],
   ] as const) {
+    // Checks rule 33.
     it(`fails with UNAVAILABLE, not as misdirected, before the node has ${what}`, () => {
       const metadata = new Metadata();
       setTarget(metadata, meant);

@@ -104,6 +104,7 @@ describe('AgeGuard', () => {
     expect(guard.mayServe()).to.equal(false);
   });
 
+  // Checks rule 44.
   it('does not trust old data after a suspend, even if the confirmation arrives afterwards', async () => {
     const guard = guardAfter(HOUR_MS);
     isCaughtUp = async () => {
@@ -127,6 +128,7 @@ describe('AgeGuard', () => {
     expect(guard.mayServe()).to.equal(false);
   });
 
+  // Checks rule 43.
   it('commits the time only while it serves, when that is due or the clock was set', async () => {
     const guard = guardAfter(RECORD_TIME_EVERY_MS);
     const countAfter = async (change: () => void): Promise<number> => {

@@ -68,6 +68,7 @@ describe('bootstrapper', () => {
     expect(store.state.level).to.equal(3);
   });
 
+  // Checks rule 46.
   it('commits key slots and the write timeout only in a new cluster', () => {
     heard.add(2).add(3);
     const added = { keySlots: makeKeySlots(64, Buffer.alloc(16, 1)), writeTimeoutMs: 1_000 };
@@ -132,6 +133,7 @@ describe('bootstrapper', () => {
     expect(await joining.create().catch(String)).to.include('join: true');
   });
 
+  // Checks Raft hazard 29.
   it('does not bootstrap until every member has been heard from', async () => {
     const members = bootstrapper();
     members.reconcile();

@@ -175,6 +175,7 @@ describe('the level of a cluster', () => {
     expect(level).to.equal(4);
   });
 
+  // Checks rule 41.
   it('must be raised to exactly 3 before older data is served, even if it is held', async () => {
     expect(keeper.migration()).to.equal(undefined);
     await keeper.hold({ reason: 'test', isOver: false });

@@ -111,6 +111,7 @@ describe('group admin', () => {
     expect(fixture.admin.list().at(-1)).to.include({ id: joiningMember.id, role: 'learner', wantsVote: true });
   });
 
+  // Checks Raft hazard 28.
   it('promotes a learner automatically, but only after it has caught up', async () => {
     await fixture.admin.add(joiningMember);
     fixture.learn(LAST - 1_000);

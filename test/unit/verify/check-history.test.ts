@@ -194,6 +194,7 @@ describe('checkHistory', () => {
     expect(showViolations(violations, 3).split('\n').at(-1)).to.equal('and 26 more');
   });
 
+  // Checks invariant 0 and invariant 1.
   it('agrees with exhaustive search on 150,000 random histories', function () {
     this.timeout(60_000);
     const random = new SeededRandom(20_260_101);

@@ -41,6 +41,7 @@ describe('keys on an AllocSvr', () => {
       fixture.enableKeys();
     });
 
+    // Checks rule 46.
     it('share one counter in frames and unary calls, compared by bytes and separate from uids', async () => {
       const keys = ['42', '\ufeff42', '\u00e9', 'e\u0301', '\u0000', '😀'.repeat(128)];
       const ops = keys.map((on) => ({ on }));
@@ -61,6 +62,7 @@ describe('keys on an AllocSvr', () => {
       expect(await fixture.frame([{ on: 'a' }, { on: 'a', floor: 2n }])).to.deep.equal([2n, 3n]);
     });
 
+    // Checks rule 46.
     it('fail individually if empty, too long or malformed', async () => {
       await fixture.frame(['a', 'b', 'c', 'd', 'e', 'f'].map((on) => ({ on })));
       for (const on of ['', 'x'.repeat(513), Buffer.of(0xed, 0xa0, 0x80)]) {
@@ -71,6 +73,7 @@ describe('keys on an AllocSvr', () => {
       expect(items.map(({ seq, error }) => error?.code ?? seq)).to.deep.equal(['INVALID_ARGUMENT', 2n]);
     });
 
+    // Checks rule 46.
     it('are rejected, not repaired, if malformed in a unary call', async () => {
       expect(await failureOf(fixture.call('nextKey', Buffer.of(0x0a, 1, 0xff)))).to.match(
         /^INVALID_ARGUMENT.*well-formed UTF-8/,
@@ -85,6 +88,7 @@ describe('keys on an AllocSvr', () => {
       expect(await batch(2_100, 'x'.repeat(500))).to.contain('must not exceed 1048576 bytes');
     });
 
+    // Checks rule 46.
     it('never have an exact current number', async () => {
       await fixture.call('advanceKey', { key: 'a', to: 7n });
       expect(await fixture.call('currentKey', { key: 'a' })).to.include({ seq: 7n, exact: false });
@@ -108,6 +112,7 @@ describe('keys on an AllocSvr', () => {
       expect(fixture.node.sections.get(5 as SectionId)?.counters).to.include({ uidCount: 500, isKeySection: true });
     });
 
+    // Checks rule 46.
     it('get no number after the slots are retired, even if they were waiting', async () => {
       await fixture.frame([{ on: 'a' }]);
       fixture.store.held.add('raise');
@@ -122,6 +127,7 @@ describe('keys on an AllocSvr', () => {
       ]);
     });
 
+    // Checks rule 46.
     it('cannot change their hash secret: adopt() throws on a table with a different one', () => {
       const assignment = fixture.store.assignment();
       const table = {

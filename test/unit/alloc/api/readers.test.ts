@@ -68,6 +68,7 @@ describe('readers of an AllocSvr', () => {
       'an advance': () => fixture.call('advance', { uid: on, to: 3n }),
     };
     for (const [name, move] of Object.entries(PLAIN)) {
+      // Checks rule 46.
       it(`is held back for the write timeout by ${name}`, async () => {
         await write('a');
         expect(await stable()).to.equal(1n);
@@ -77,6 +78,7 @@ describe('readers of an AllocSvr', () => {
       });
     }
 
+    // Checks rule 46.
     it('is unknown while unreserved numbers from before the first query may be open', async () => {
       fixture.enableKeys();
       await fixture.frame([
@@ -95,6 +97,7 @@ describe('readers of an AllocSvr', () => {
       expect(await stable()).to.equal(1n);
     });
 
+    // Checks rule 46.
     it('is unknown to a new owner for the write timeout after the grant', async () => {
       await reserve('a');
       await stable();
@@ -121,6 +124,7 @@ describe('readers of an AllocSvr', () => {
   });
 
   describe('a reservation', () => {
+    // Checks rule 46.
     it('returns the same number on a retry, with the remaining time', async () => {
       await reserve('é');
       await fixture.clock.elapse(300);
@@ -132,6 +136,7 @@ describe('readers of an AllocSvr', () => {
       expect(await settle('é')).to.include({ outcome: SettleOutcome.SETTLE_OUTCOME_IN_TIME });
     });
 
+    // Checks rule 46.
     it('expires by its original timeout, even if the timeout was raised since', async () => {
       await reserve('a');
       fixture.store.writeTimeoutMs = 5_000;
@@ -146,6 +151,7 @@ describe('readers of an AllocSvr', () => {
       expect(await reserve('b')).to.include({ lastsMs: 5_000 });
     });
 
+    // Checks rule 46.
     it('belongs to its key, even if another key shares the slot and the id', async () => {
       fixture.enableKeys({ ...KEY_SLOTS, slotCount: 1 });
       expect(await fixture.frame(['é', 'b'].map((key) => ({ on: key, kind: 'reserve', id: 'x' })))).to.deep.equal([
@@ -238,6 +244,7 @@ describe('readers of an AllocSvr', () => {
     });
     afterEach(() => stream.emit('cancelled'));
 
+    // Checks rule 46.
     it('starts with the current state, then reports only changes above its cursor', async () => {
       stream.send({ remove: [7] });
       await write('a');
@@ -249,6 +256,7 @@ describe('readers of an AllocSvr', () => {
       expect(await eventsWithin(0)).to.deep.equal(['7: 3 of 3']);
     });
 
+    // Checks rule 46.
     it('reports a settle immediately, but at most ten times a second', async () => {
       await reserve('a');
       await fixture.clock.elapse(60);
@@ -257,12 +265,14 @@ describe('readers of an AllocSvr', () => {
       expect(await eventsWithin(1)).to.deep.equal(['7: 3 of 3']);
     });
 
+    // Checks rule 46.
     it('reports an expiry without a further call', async () => {
       await fixture.frame([{ on }]);
       expect(await eventsWithin(STABLE_AFTER_MS - 1)).to.deep.equal(['7: 0 of 1']);
       expect(await eventsWithin(101)).to.deep.equal(['7: 1 of 1']);
     });
 
+    // Checks rule 46.
     it('gets heartbeats only while the lease is valid', async () => {
       fixture.store.failures.set('renew', UNKNOWN);
       await fixture.clock.elapse(6_000);
@@ -300,6 +310,7 @@ describe('readers of an AllocSvr', () => {
       expect(await eventsWithin(50)).to.deep.equal(['7: 1 of 1', '7: 3 of 3']);
     });
 
+    // Checks rule 46.
     it('is notified at a staggered time within the write timeout if many follow a takeover', async () => {
       assign('a', 1);
       for (const [batch, length] of [UNSPREAD_WATCHES_MAX, 1_000, 1_000].entries())

@@ -16,6 +16,7 @@ describe('early readers of an AllocSvr', () => {
   });
   afterEach(() => fixture.finish());
 
+  // Checks rule 46.
   it('wait for the old write timeout while writers already get the lower one', async () => {
     fixture.store.grantMs = 100;
     fixture.store.assign('a', 1);
@@ -59,6 +60,7 @@ describe('early readers of an AllocSvr', () => {
       expect(await waitedMs({}, () => settle('elsewhere'))).to.equal(70);
     });
 
+    // Checks rule 46.
     it('keeps waiting on a reserve, and on a settle at or below its cursor', async () => {
       expect([await waitedMs({}, () => reserve('d')), await waitedMs({ after: 4n }, () => settle('c'))]).to.deep.equal([
         200, 200,
@@ -113,6 +115,7 @@ describe('early readers of an AllocSvr', () => {
       expect(stream.take()).to.deep.equal(['0: 0 of 3']);
     });
 
+    // Checks rule 46.
     it('gets a staggered token among many watches after a takeover, but a prompt one on a settle', async () => {
       fixture.store.assign('a', 1);
       fixture.store.push();

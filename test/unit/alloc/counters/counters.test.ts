@@ -23,6 +23,7 @@ describe('SectionCounters', () => {
     expect(section.next(slot(7), 1)).to.equal(11n);
   });
 
+  // Checks invariant 2.
   it('allocates up to and including maxSeq, then returns undefined', () => {
     const section = counters(0n, 2n);
     expect(section.next(slot(0), 2)).to.equal(1n);
@@ -235,6 +236,7 @@ describe('SectionCounters', () => {
       expect(to.digest()).to.not.equal(from.digest());
     });
 
+    // Checks rule 16.
     it('changes its digest when any counter, flag, default, page or size changes', () => {
       const random = new SeededRandom(2);
       for (let round = 0; round < 150; round++) {

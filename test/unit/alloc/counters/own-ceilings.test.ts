@@ -119,6 +119,7 @@ describe('per-key ceilings in SectionAllocator', () => {
     expect(Number(keys.take(QUIET))).to.be.at.most(12 * Number(RAISE_BY));
   };
 
+  // Checks rule 39.
   it('keep a key at 10^12 from lifting its neighbours, and start it above its ceiling after a crash', () => {
     const keys = new KeySection();
     keys.advance(LARGE, 10n ** 12n);
@@ -167,6 +168,7 @@ describe('per-key ceilings in SectionAllocator', () => {
     expectQuietStaysLow(keys);
   });
 
+  // Checks rule 39.
   it('serve no number above the shared ceiling before their raise is committed', () => {
     const { allocator } = new KeySection();
     void allocator.waitForAdvance({ slot: LARGE, to: 10n ** 12n, deadlineMs: 1_000 });
@@ -213,6 +215,7 @@ describe('per-key ceilings in SectionAllocator', () => {
     for (const [slot, to] of values.entries()) expect(keys.take(slot) > to).to.equal(true);
   });
 
+  // Checks rule 42.
   it('make readers wait for earlier writers although the base is 0', () => {
     const keys = new KeySection();
     keys.advance(LARGE, 10n ** 12n);

@@ -63,6 +63,7 @@ describe('OwnedSections', () => {
         .giveUpIdle(wanted)
         .map(({ firstSection, sectionCount, epoch, base }) => [firstSection, sectionCount, epoch, base]);
 
+    // Checks rule 13a.
     it('releases unused sections as ranges, and never reopens them in that epoch', () => {
       sections.adopt([run(0, 10, 1, { base: 5n, leaving: true }), run(20, 5, 2), run(30, 1, 3, { leaving: true })]);
       get(3);
@@ -179,6 +180,7 @@ describe('OwnedSections', () => {
     expect(gone.isOpen).to.equal(false);
   });
 
+  // Checks rule 12.
   it('discards old counters when a section returns at a later epoch (A -> B -> A)', () => {
     sections.adopt([run(0, 1, 1)]);
     const old = get(0)!;
@@ -190,6 +192,7 @@ describe('OwnedSections', () => {
     expect(fresh.take(0 as Slot, 1)).to.equal(401n);
   });
 
+  // Checks rule 4.
   it('opens an epoch at most once, so lost counters never restart from base', () => {
     sections.adopt([run(0, 1, 2)]);
     get(0);
@@ -223,6 +226,7 @@ describe('OwnedSections', () => {
     const handoff = { epoch: 1 as Epoch, digest: 'ab'.repeat(32), from: 'b' as AllocId };
     const installed = new SectionCounters({ uidCount: 10, base: 5n as Seq, maxSeq: 5n as Seq });
 
+    // Checks rule 16.
     it('stay closed until the handoff is installed, which happens once', () => {
       sections.adopt([run(0, 1, 2, { base: 50n, handoff })]);
       expect(get(0)).to.equal(undefined);
@@ -233,6 +237,7 @@ describe('OwnedSections', () => {
       expect(sections.awaitedSections()).to.deep.equal([]);
     });
 
+    // Checks rule 16.
     it('start at base and ignore a late handoff if none arrived in time', () => {
       sections.adopt([run(0, 1, 2, { base: 50n, handoff })]);
       sections.install(0 as SectionId, 2 as Epoch, undefined);
@@ -241,6 +246,7 @@ describe('OwnedSections', () => {
       expect(get(0)?.take(0 as Slot, 1)).to.equal(52n);
     });
 
+    // Checks rule 15.
     it('accept a handoff only from the directly preceding epoch', () => {
       sections.adopt([run(0, 1, 3, { base: 50n, handoff })]);
       expect(sections.awaitedSections()).to.deep.equal([]);
@@ -248,6 +254,7 @@ describe('OwnedSections', () => {
       expect(get(0)?.take(0 as Slot, 1)).to.equal(51n);
     });
 
+    // Checks rule 16.
     it('reject a handoff after their epoch has ended', () => {
       sections.adopt([run(0, 1, 2, { base: 50n, handoff })]);
       sections.adopt([]);

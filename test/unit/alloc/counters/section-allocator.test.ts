@@ -206,6 +206,7 @@ describe('SectionAllocator', () => {
       expect(dueCount).to.equal(0);
     });
 
+    // Checks rule 13.
     it(`drops a pending raise after ${end}`, () => {
       const allocator = open();
       allocator.take(slot(0), 80);

@@ -99,6 +99,7 @@ describe('CountersFile', () => {
     ).to.equal(11n);
   });
 
+  // Checks rule 16a.
   it('syncs the file, renames it, then syncs the directory, so a power cut leaves a whole file', async () => {
     await file.save(all, CLUSTER);
     const syncs: (readonly string[])[] = [];
@@ -127,6 +128,7 @@ describe('CountersFile', () => {
     expect(await load()).to.have.length(2);
   });
 
+  // Checks rule 16a.
   it('rejects a file with any changed or missing byte', async () => {
     await file.save(all, CLUSTER);
     const bytes = readFileSync(path);

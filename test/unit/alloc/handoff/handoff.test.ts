@@ -217,6 +217,7 @@ describe('the handoff', () => {
   });
 
   describe('sealing', () => {
+    // Checks rule 13.
     it('never serves or raises a sealed epoch, even if the release fails', async () => {
       takes(0, 0, 42);
       fixture.failures.set('release', UNKNOWN);
@@ -232,6 +233,7 @@ describe('the handoff', () => {
       expect(await fixture.later(a, 1)).to.equal(1n);
     });
 
+    // Checks rule 13.
     it('retries a failed release with the same trueMax and digest', async () => {
       takes(0, 0, 42);
       fixture.failures.set('release', UNKNOWN);
@@ -243,6 +245,7 @@ describe('the handoff', () => {
       ).to.equal(1);
     });
 
+    // Checks rule 14.
     it('ends the process when the release is refused and the table still names this owner', async () => {
       takes(0, 0, 42);
       fixture.isPushing = false;
@@ -257,6 +260,7 @@ describe('the handoff', () => {
       expect(await fixture.later(a, 1)).to.equal('UNAVAILABLE');
     });
 
+    // Checks rule 14.
     it('keeps running if a retried release is refused because the first succeeded', async () => {
       takes(0, 0, 42);
       fixture.isPushing = false;
@@ -308,6 +312,7 @@ describe('the handoff', () => {
       expect(typesOf(b)).to.include('handoffFellBack').and.not.include('handoffInstalled');
     };
 
+    // Checks rule 16.
     it('happens before the first answer, including for current', async () => {
       await arrived();
       const reading = fixture.current(b, 0, 1);
@@ -317,6 +322,7 @@ describe('the handoff', () => {
       expect(await reading).to.deep.equal({ seq: 7n, exact: true, epoch: 2 });
     });
 
+    // Checks rule 16.
     it('times out permanently and ignores a late handoff', async () => {
       await arrived();
       await fixture.clock.elapse(INSTALL_LIMIT_MS - 10);
@@ -379,6 +385,7 @@ describe('the handoff', () => {
       }),
     };
     for (const [what, tamper] of Object.entries(lies)) {
+      // Checks rule 16.
       it(`is refused if the sender sends ${what}`, async () => {
         takes(0, 0, 42);
         takes(0, 1, 7);
@@ -406,6 +413,7 @@ describe('the handoff', () => {
       expect(fixture.current(b, 0, 1)).to.deep.include({ seq: 7n, exact: true });
     });
 
+    // Checks rule 15.
     it('starts at base if another owner came in between', async () => {
       await arrived();
       fixture.crash(b);
@@ -417,6 +425,7 @@ describe('the handoff', () => {
       expect(fixture.current(c, 0, 1)).to.deep.equal({ seq: 142n, exact: false, epoch: 3 });
     });
 
+    // Checks rule 15.
     it('ignores a handoff that is not from the preceding epoch', async () => {
       await arrived();
       const old = fixture.assignmentOf(b).windows[0]!.handoff!;
@@ -434,6 +443,7 @@ describe('the handoff', () => {
       expect(fixture.current(c, 0, 1)).to.deep.equal({ seq: 142n, exact: false, epoch: 3 });
     });
 
+    // Checks rule 16.
     it('never overwrites a section that is already open in that epoch', async () => {
       await arrived();
       await fixture.clock.elapse(INSTALL_LIMIT_MS + 10);
@@ -452,6 +462,7 @@ describe('the handoff', () => {
       expect(fixture.next(b, 0, { slot: 1 })).to.equal(44n);
     });
 
+    // Checks rule 12.
     it('is cancelled if the section is lost meanwhile', async () => {
       await arrived();
       const waiting = fixture.later(b, 0);
@@ -463,6 +474,7 @@ describe('the handoff', () => {
     });
   });
 
+  // Checks rule 11.
   it('keeps handed-off counters while the lease is expired, and resumes them', async () => {
     takes(0, 0, 9);
     plan(b, 0);

@@ -46,6 +46,7 @@ describe('readers of a section that moves', () => {
   });
   afterEach(() => fixture.expectRecoveryAndStop());
 
+  // Checks rule 46.
   it('wait only for the numbers that were open', async () => {
     write(a);
     await moveTo(b, 0);
@@ -70,6 +71,7 @@ describe('readers of a section that moves', () => {
     expect(stable(c, 2)).to.equal(2n);
   });
 
+  // Checks rule 46.
   it('get the holds recorded at the seal, even if they are pulled after the release', async () => {
     write(a);
     fixture.faults.isBrokenAtSeal = true;
@@ -80,6 +82,7 @@ describe('readers of a section that moves', () => {
     expect(stablesOf(b)).to.deep.equal([1n, 0n, undefined]);
   });
 
+  // Checks rule 46.
   it('get the holds from the file after a restart', async () => {
     write(a);
     await drain(a);
@@ -89,6 +92,7 @@ describe('readers of a section that moves', () => {
     expect(stablesOf(a)).to.deep.equal([1n, 0n, undefined]);
   });
 
+  // Checks rule 46.
   it('wait for the write timeout if the sender sends no holds', async () => {
     write(a);
     fixture.faults.tamper = (chunk) => ({
@@ -115,6 +119,7 @@ describe('readers of a section that moves', () => {
     expect(stablesOf(b)).to.deep.equal([undefined, undefined, undefined]);
   });
 
+  // Checks rule 46.
   it('wait for the write timeout if the owner stopped without saving its counters', async () => {
     await moveTo(b, 0);
     write(b);
@@ -135,17 +140,20 @@ describe('readers of a section that moves', () => {
       stable(b, 0);
     });
 
+    // Checks rule 46.
     it('do not wait again after a move once the write timeout has passed', async () => {
       await fixture.clock.elapse(STABLE_AFTER_MS + MOVE_MS);
       await moveTo(a, 0, 1);
       expect(bothOf(a)).to.deep.equal([100n, 100n]);
     });
 
+    // Checks rule 46.
     it('still wait for the writers of the owner that crashed', async () => {
       await moveTo(a, 0, 1);
       expect(bothOf(a)).to.deep.equal([undefined, undefined]);
     });
 
+    // Checks rule 46.
     it('do not restart the write timeout with each move', async () => {
       for (let count = 0; count * 3_000 < STABLE_AFTER_MS; count++) {
         await fixture.clock.elapse(3_000);
@@ -154,6 +162,7 @@ describe('readers of a section that moves', () => {
       expect(stable(b, 0)).to.equal(100n);
     });
 
+    // Checks rule 46.
     it('wait again if the new owner crashes after a move without open writes', async () => {
       await fixture.clock.elapse(STABLE_AFTER_MS + MOVE_MS);
       await moveTo(a, 0, 1);

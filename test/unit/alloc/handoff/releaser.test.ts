@@ -184,6 +184,7 @@ describe('Releaser', () => {
     expect(log).to.deep.equal(['sectionsReleased', 'released']);
   });
 
+  // Checks rule 13.
   it('retries with identical values until it gets an answer', async () => {
     answers = [new SeqError('TIMEOUT', 'no answer'), new SeqError('UNAVAILABLE', 'no leader')];
     releaser.release([sealed(1, 5), sealed(2)]);

@@ -29,6 +29,7 @@ describe('AnomalyDetector', () => {
     expect(record()).to.deep.equal([]);
   });
 
+  // Checks rule 31.
   it('detects a stall on a request before the timer fires, and reports it once', () => {
     clock.stall(500);
     expect(check()).to.deep.equal([{ type: 'lag', ms: 450 }]);

@@ -127,6 +127,7 @@ describe('LeaseKeeper', () => {
     expect(await Promise.all([failed, stopped, keeper.catchUp()])).to.deep.equal([false, false, false]);
   });
 
+  // Checks rule 18.
   it('expires one lease after the renewal was sent, however late the reply', async () => {
     keeper.start();
     const { sentAtMs } = attempts[0]!;
@@ -141,6 +142,7 @@ describe('LeaseKeeper', () => {
     expect(isValid()).to.equal(false);
   });
 
+  // Checks rule 18.
   it('matches a reply to its own attempt, not to the newest', async () => {
     keeper.start();
     await clock.elapse(2000);
@@ -160,6 +162,7 @@ describe('LeaseKeeper', () => {
     expect(keeper.leftMsAt(clock.now())).to.equal(leftMs);
   });
 
+  // Checks rule 19.
   it('expires without a timer after a stall, a wall clock jump or a suspend', async () => {
     const ends: Record<string, () => void> = {
       'all clocks': () => clock.stall(3000),

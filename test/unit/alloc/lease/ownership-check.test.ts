@@ -73,6 +73,7 @@ describe('OwnershipConfirmer', () => {
     expect(done).to.deep.equal(['a: 1', 'b: 2 1', 'c: 1']);
   });
 
+  // Checks rule 29.
   it('makes a call that arrives during a round wait for the next round', async () => {
     const one = claim(1);
     request('early', [one]);

@@ -10,10 +10,12 @@ const SECTIONS = [0, 1, 900] as SectionId[];
 const SLOTS = [1, 2, 0, CHAIN_MASK + 1, 2 * (CHAIN_MASK + 1)] as Slot[];
 
 describe('PlainLog', () => {
+  // Checks rule 46.
   it("returns the exact time bucket of each counter's last number while within its limits", () => {
     play({ capacityMax: 1_024, chainMax: 1_024 }, (found, last) => expect(found).to.equal(last));
   });
 
+  // Checks rule 46.
   it('never reports a bucket that is too early, beyond its limits', () => {
     for (const capacityMax of [1, 8, 1_024])
       play({ capacityMax, chainMax: 2 }, (found, last) => expect(found).to.be.at.least(last));

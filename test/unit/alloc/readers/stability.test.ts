@@ -18,6 +18,7 @@ const SECTION = 3 as SectionId;
 const SLOTS = [0, 1, 2, CHAIN_MASK + 1];
 
 describe('StabilityTracker', () => {
+  // Checks rule 46.
   it('never reports a number as stable while its write can still commit, in random histories', () => {
     let promptCount = 0;
     for (let seed = 1; seed <= 150; seed++) promptCount += new History(seed).run();
@@ -141,6 +142,7 @@ describe('StabilityTracker', () => {
     { openMax: 0, plainHoldsMax: 0 },
     { openMax: 0, plainMax: 1 },
   ]) {
+    // Checks rule 46.
     it(`keeps advancing stable during bursts of reservations above the limits ${JSON.stringify(limits)}`, () => {
       const owner = new Owner(limits);
       for (let burst = 0; burst < 20; burst++) {
@@ -152,6 +154,7 @@ describe('StabilityTracker', () => {
     });
   }
 
+  // Checks rule 46.
   it('advances for a reader that polls rarely beside a steady flow of plain numbers', () => {
     const owner = new Owner();
     const answers = [1, 2, 3].map(() => {
@@ -196,6 +199,7 @@ describe('StabilityTracker', () => {
     expect(slots.filter((slot) => tracker.stabilityOf(source, slot, clock.now()).stable !== 1n)).to.deep.equal([]);
   });
 
+  // Checks rule 46.
   it('shortens its waits when the write timeout falls, but not when the margin does', () => {
     for (const [change, waitMs] of [
       [{ writeTimeoutMs: 100 }, 150],
@@ -210,6 +214,7 @@ describe('StabilityTracker', () => {
     }
   });
 
+  // Checks rule 46.
   it('bounds open reservations, ended ones and tracked counters', () => {
     const owner = new Owner({ openMax: 3, endedMax: 2, tracksMax: 4 });
     for (let slot = 0; slot < 9; slot++) owner.reserve(slot, 'a');
@@ -267,6 +272,7 @@ describe('StabilityTracker', () => {
     expect(owner.stable(0).stable).to.equal(4_000n);
   });
 
+  // Checks rule 46.
   it('keeps a reservation open if a settle or cancel has the wrong seq', () => {
     const owner = new Owner();
     owner.next(0);
@@ -278,6 +284,7 @@ describe('StabilityTracker', () => {
     expect(owner.stable(0).stable).to.equal(2n);
   });
 
+  // Checks rule 46.
   it('makes a cancelled number stable, and returns late for a later settle of its id', () => {
     const owner = new Owner();
     owner.reserve(0, 'a');
@@ -288,6 +295,7 @@ describe('StabilityTracker', () => {
     expect(owner.stats).to.deep.include({ cancelledCount: 1, settledCounts: { inTime: 0, late: 0, unknown: 0 } });
   });
 
+  // Checks rule 46.
   it('does not hold stable back for a reserve that arrives after its cancel', () => {
     const owner = new Owner();
     owner.settle(0, 'a', { cancel: true });
@@ -303,6 +311,7 @@ describe('StabilityTracker', () => {
     expect(owner.reserve(0, 'a')).to.include({ seq: 1n, lastsMs: 0 });
   });
 
+  // Checks rule 46.
   it('signals each settle of a held counter, also out of order and for an earlier owner', () => {
     const owner = new Owner();
     for (const id of ['a', 'b', 'c', 'd']) owner.reserve(0, id);
@@ -331,6 +340,7 @@ describe('StabilityTracker', () => {
     expect(owner.stable(0)).to.include({ stable: 69n, latest: 100n });
   });
 
+  // Checks rule 46.
   it('marks a settle late once any clock passes the timeout, but holds the number until all do', () => {
     const owner = new Owner();
     owner.reserve(0, 'a');
@@ -341,6 +351,7 @@ describe('StabilityTracker', () => {
     expect(owner.msUntilStable(1)).to.be.at.least(STABLE_AFTER_MS);
   });
 
+  // Checks rule 46.
   it('restarts its waits once after a clock steps back', () => {
     const owner = new Owner();
     for (let step = 0; step < 10; step++) owner.pass(50);
@@ -352,6 +363,7 @@ describe('StabilityTracker', () => {
 });
 
 describe('StabilityTracker after a handoff', () => {
+  // Checks rule 46.
   it('returns stable numbers immediately, and holds back only the open ones', () => {
     const owner = new Owner();
     for (const slot of [0, 1]) {
@@ -366,6 +378,7 @@ describe('StabilityTracker after a handoff', () => {
     expect([0, 1, 2, 3].map((slot) => owner.stable(slot).stable)).to.deep.equal([1n, 1n, undefined, 0n]);
   });
 
+  // Checks rule 46.
   it('returns lastsMs 0 for an inherited reservation, and frees it on a settle or cancel', () => {
     const owner = new Owner();
     for (const id of ['a', 'b']) owner.reserve(0, id);
@@ -385,6 +398,7 @@ describe('StabilityTracker after a handoff', () => {
     expect(owner.msUntilStable(0)).to.be.within(STABLE_AFTER_MS, STABLE_AFTER_MS + 100);
   });
 
+  // Checks rule 46.
   it('inherits only the remainder of the wait that followed a crash', () => {
     const owner = new Owner();
     owner.reserve(0, 'a');
@@ -395,6 +409,7 @@ describe('StabilityTracker after a handoff', () => {
     expect(owner.msUntilStable(0)).to.be.within(STABLE_AFTER_MS - 500, STABLE_AFTER_MS - 400);
   });
 
+  // Checks rule 46.
   it('does not renew a wait, however often the section moves to a new process', () => {
     const owner = new Owner();
     owner.reserve(0, 'a');
@@ -411,6 +426,7 @@ describe('StabilityTracker after a handoff', () => {
     ['sender', 5],
     ['receiver', 1],
   ] as const) {
+    // Checks rule 46.
     it(`reports stable as unknown for unread counters if plain numbers exceed the ${side}'s plainMax`, () => {
       const owner = new Owner({ plainMax: side === 'sender' ? 2 : 0 });
       for (const slot of [0, 1]) {

@@ -145,6 +145,7 @@ describe('planSetAdd', () => {
     });
   }
 
+  // Checks rule 37.
   it("rejects a range that overlaps a set found only in a member's copy of the map", () => {
     const answers = [answerOf(WEST, reportOf(WEST, mapOf(7, HOME, WEST, EAST)))];
     const north = { ...EAST, name: 'north', clusterId: idOf('9') };
@@ -156,6 +157,7 @@ describe('planSetAdd', () => {
     expect(plan(HOME, { added: reportOf(HOME, MAP), answers: [answerOf(WEST, stranger)] }).type).to.equal('copyOnly');
   });
 
+  // Checks rule 37.
   it('links a second restore of one snapshot only with --replaces, and records the replaced id', () => {
     const home = reportOf(HOME, mapOf(5, HOME, NEW_WEST));
     const second = { ...NEW_WEST, clusterId: idOf('3') };

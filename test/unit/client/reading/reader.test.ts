@@ -17,6 +17,7 @@ import { tableOf } from '../tables.ts';
 const STRETCHED_MS = stableAfterMsOf({});
 
 describe('StableTracker', () => {
+  // Checks rule 46.
   it('advances only after latestStableInMs has passed on all clocks', () => {
     const [clock, tracker] = [new VirtualClock(), new StableTracker()];
     const start = clock.now();
@@ -86,6 +87,7 @@ describe('client/reading/reader', () => {
   }
 
   describe('stable', () => {
+    // Checks rule 46.
     it('returns the larger of the cursor and the answer', async () => {
       cluster.answer = () => known(5n);
       expect(await cluster.after(Promise.all([stable({ after: 3n }), stable({ after: 7n })]))).to.deep.equal([5n, 7n]);
@@ -96,6 +98,7 @@ describe('client/reading/reader', () => {
       });
     });
 
+    // Checks rule 46.
     it('omits stable from stability() when the owner reports it as unknown', async () => {
       cluster.answer = () => ({ ...known(0n), kind: RESULT_KIND.stableUnknown });
       expect(await cluster.after(cluster.client.uid(1).stability({ after: 7n, waitMs: 50 }), 50)).to.deep.equal({
@@ -104,11 +107,13 @@ describe('client/reading/reader', () => {
       });
     });
 
+    // Checks rule 46.
     it('rejects a plain number in place of a stable one with PROTOCOL', async () => {
       cluster.answer = () => ({ seq: 1n });
       expect(await cluster.after(stable({ after: 0n }))).to.include({ code: 'PROTOCOL' });
     });
 
+    // Checks rule 46.
     it('advances over time with waitMs 0, unaffected by the cursor of another reader', async () => {
       cluster.answer = () => unknown(cluster.ops.length * 60);
       expect(await cluster.after(stable({ after: 50n, waitMs: 0 }))).to.equal(50n);
@@ -152,6 +157,7 @@ describe('client/reading/reader', () => {
   });
 
   describe('follow', () => {
+    // Checks rule 46.
     it('yields adjacent ranges above its cursor, and ends with its signal', async () => {
       const controller = new AbortController();
       const { ranges, ended } = await follow(3n, controller.signal);
@@ -170,6 +176,7 @@ describe('client/reading/reader', () => {
       expect(cluster.watch.isCancelled).to.equal(true);
     });
 
+    // Checks rule 46.
     it('waits no longer than one write timeout, however often owners change', async () => {
       const { ranges } = await follow(0n);
       for (let owner = 1; owner <= 5; owner++) {
@@ -182,6 +189,7 @@ describe('client/reading/reader', () => {
       }
     });
 
+    // Checks rule 46.
     it('switches to the new owner after WATCH_SILENCE_MAX_MS without a heartbeat', async () => {
       await follow(0n);
       await cluster.clock.elapse(2_000);
@@ -296,6 +304,7 @@ describe('client/reading/reader', () => {
       await cluster.clock.elapse(20);
     });
 
+    // Checks rule 46.
     it('yields showUpTo on each new token, but advances upTo only to stable numbers', async () => {
       expect(await tell({ stable: 100n, latest: 103n, token: 1n })).to.deep.equal(['100-100, show 103']);
       expect(await tell({ stable: 100n, latest: 103n, token: 2n })).to.deep.equal(['100-100, show 103']);
@@ -317,6 +326,7 @@ describe('client/reading/reader', () => {
       ]);
     });
 
+    // Checks rule 46.
     it('yields immediately after a takeover if reservations were open', async () => {
       await tell({ stable: 100n, latest: 101n, token: 1n });
       expect([await tell({ latest: 500n }), await tell({ latest: 500n })]).to.deep.equal([['100-100, show 500'], []]);
@@ -339,6 +349,7 @@ describe('client/reading/reader', () => {
       cluster.answer = () => known(9n);
     });
 
+    // Checks rule 46.
     it('is rejected by stable, stability and follow', async () => {
       const { ended } = await follow(10n);
       cluster.watch.tell({ stable: 9n });
@@ -354,6 +365,7 @@ describe('client/reading/reader', () => {
       expect(await cluster.after(stable({ after: 9n }))).to.equal(9n);
     });
 
+    // Checks rule 46.
     it('is accepted if only an outdated owner is below it', async () => {
       cluster.answer = ({ frame }) => (frame.strict ? { ...known(11n), seq: 11n } : known(9n));
       expect(await cluster.after(stable({ after: 10n }))).to.equal(11n);

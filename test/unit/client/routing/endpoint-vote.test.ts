@@ -134,6 +134,7 @@ describe('a client whose endpoints lead to several clusters', () => {
       expect(await outcomeAfterChange(listed)).to.equal(expected);
     });
 
+  // Checks rule 35.
   it('stays outvoted while the majority is down, and resumes when its own cluster is back', async () => {
     start('ours, ours, ours');
     await outcome();

@@ -33,6 +33,7 @@ describe('a client bound to a cluster id, with a node that ignores identity head
     },
     'a node without a cluster id': { ...own, clusterId: undefined },
   })) {
+    // Checks rule 34.
     it(`discards numbers that arrive with the table of ${what}`, async () => {
       cluster.script = [
         { seq: 1n, epoch: 5n, routing },
@@ -96,6 +97,7 @@ describe('a client bound to a cluster id, with a node that ignores identity head
     await cluster.clock.elapse(2_000);
   });
 
+  // Checks rule 34.
   it('asks for the whole table until the node has sent it, and again on a new stream', async () => {
     cluster.script = [
       { seq: 1n, epoch: 5n, routing: own },
@@ -107,6 +109,7 @@ describe('a client bound to a cluster id, with a node that ignores identity head
     expect(cluster.ops.map(({ frame }) => frame.routingVersion?.value ?? 0n)).to.deep.equal([0n, 5n, 5n, 0n]);
   });
 
+  // Checks rule 34.
   it('discards the events of a watch that arrive with the table of another cluster', async () => {
     const watch = cluster.client.watch([{ counter: cluster.client.uid(7), after: 1 }]);
     const range = watch.next();
@@ -160,6 +163,7 @@ describe('a client with a set map', () => {
     return client;
   }
 
+  // Checks rule 36.
   it('refuses another cluster at the seeds of a confirmed entry, but not of an unconfirmed one', async () => {
     const [home, stranger] = [await startSet(0n, OWN), await startSet(1_000n, THIRD)];
     const entries = [[home, OWN] as const, [stranger, OTHER] as const];

@@ -76,6 +76,7 @@ describe('client/writing/transaction', () => {
     ).to.equal(1n);
   });
 
+  // Checks rule 46.
   it('refuses to commit with under a tenth of the time left', async () => {
     session.flush = () => cluster.sleep(0.91 * WRITE_TIMEOUT_MS);
     const error = await cluster.after(
@@ -87,6 +88,7 @@ describe('client/writing/transaction', () => {
     expect([...statements, ...cluster.ended]).to.deep.equal(['INSERT', 'ROLLBACK', 'cancel 1']);
   });
 
+  // Checks rule 46.
   it('starts no store after the work has failed', async () => {
     expect(
       await cluster.after(
@@ -97,6 +99,7 @@ describe('client/writing/transaction', () => {
     expect([...statements, ...cluster.ended]).to.deep.equal(['ROLLBACK', 'cancel 1']);
   });
 
+  // Checks rule 46.
   it('waits for a running store before the rollback', async () => {
     await cluster.after(
       transaction(() => Promise.all([insert(100), cluster.sleep(10).then(fail)])),

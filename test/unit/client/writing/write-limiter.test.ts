@@ -72,6 +72,7 @@ describe('client/writing/write-limiter', () => {
     await expectIdle(cluster.client, cluster.clock);
   });
 
+  // Checks rule 46.
   it('recovers from a stall of three write timeouts at half load, and gives up no committed record', async () => {
     for (let second = 0; second < 100; second++) {
       await start(3);
@@ -87,6 +88,7 @@ describe('client/writing/write-limiter', () => {
     expect(queue).to.have.length(200);
   });
 
+  // Checks rule 46.
   it('does not limit a database that is late for a minority of records', async () => {
     for (let round = 0; round < 2 * LATE_SCORE_MAX; round++) {
       await finish();
@@ -96,6 +98,7 @@ describe('client/writing/write-limiter', () => {
     expect(queue).to.have.length(101);
   });
 
+  // Checks rule 46.
   it('rewrites late records before new ones, and raises the limit by one for each fast store', async () => {
     await stall(3 * FIRST_LIMIT);
     const fresh = write(() => undefined);
@@ -154,6 +157,7 @@ describe('client/writing/write-limiter', () => {
     expect(queue).to.have.length(FIRST_LIMIT);
   });
 
+  // Checks rule 46.
   it('runs a nested write while the outer writes hold all permits', async () => {
     await failSlowly();
     await start(FIRST_LIMIT, () => commit().then(() => write()));
@@ -161,6 +165,7 @@ describe('client/writing/write-limiter', () => {
     expect(queue).to.have.length(FIRST_LIMIT);
   });
 
+  // Checks rule 46.
   it('rejects immediately a write nested in a store callback that began before the limit', async () => {
     let nested: unknown;
     await start(1, async () => {

@@ -128,6 +128,7 @@ describe('client/writing/writer', () => {
       yield 1;
     }
 
+    // Checks rule 46.
     it('rejects a generator function before it reserves', async () => {
       for (const store of [generator, asyncGenerator, generator.bind(undefined)])
         expect(await cluster.after(client.uid(1).write(store))).to.include({ code: 'INVALID_ARGUMENT' });
@@ -180,6 +181,7 @@ describe('client/writing/writer', () => {
         expect(searchCount).to.equal(1);
       });
 
+    // Checks rule 46.
     it('settles only after every promise of a returned array', async () => {
       const call = writeMany([1, 2], (seqs) => seqs.map((seq) => sleep(cluster.clock, 100 * Number(seq))));
       expect([await cluster.after(call, 199), sentOf('settle')]).to.deep.equal(['pending', []]);
@@ -207,12 +209,14 @@ describe('client/writing/writer', () => {
       expect(new Set(cluster.ops.map(({ frame }) => frame)).size).to.equal(4);
     });
 
+    // Checks rule 46.
     it('gives one number to a counter that is listed twice, and two to keys that share a slot', async () => {
       const counters = [client.uid(1), client.key('1'), client.key('b'), client.uid('1'), client.key('b')];
       expect(await cluster.after(client.writeMany(counters, () => undefined))).to.deep.equal([1n, 2n, 3n, 1n, 3n]);
       expect(sentOf('reserve')).to.have.length(3);
     });
 
+    // Checks rule 46.
     it('stores again with new numbers for the late counters only', async () => {
       override = (op) => (op === 'settle 2 #2' ? late(2n) : undefined);
       expect(await cluster.after(writeMany([1, 2, FAR]))).to.deep.equal([1n, 4n, 3n]);
@@ -246,6 +250,7 @@ describe('client/writing/writer', () => {
       expect(await cluster.after(writeMany([1, 2], store), 2_000)).to.deep.equal([1n, 3n]);
     });
 
+    // Checks rule 46.
     it('cancels all numbers and reserves again before storing if one has already expired', async () => {
       cluster.script = [reserved(5n), reserved(6n, 0), late(5n), late(6n), reserved(7n), reserved(8n)];
       await cluster.after(writeMany([1, 2]));
@@ -260,6 +265,7 @@ describe('client/writing/writer', () => {
       expect([stored, sentOf('cancel')]).to.deep.equal([[], ['cancel 1 #1', 'cancel 101']]);
     });
 
+    // Checks rule 46.
     it('cancels its reservations at half their duration if an owner is slow, then starts over', async () => {
       let isDown = true;
       let lastSeq = 0n;
@@ -342,6 +348,7 @@ describe('client/writing/writer', () => {
     const cause = new Error('violates a check constraint');
     const rollBack = () => Promise.reject(new RolledBack(cause));
 
+    // Checks rule 46.
     it('frees the numbers after a rollback, and rejects with the cause', async () => {
       expect(await cluster.after(writeMany([1, FAR], rollBack))).to.equal(cause);
       expect(await cluster.after(client.uid(2).write(rollBack))).to.equal(cause);
@@ -360,12 +367,14 @@ describe('client/writing/writer', () => {
       expect(await cluster.after(writeMany([1], () => Promise.reject(new copy.RolledBack(cause))))).to.equal(cause);
     });
 
+    // Checks rule 46.
     it("is not confused with an application's own error of the same name", async () => {
       const error = Object.assign(new Error('maybe'), { name: 'RolledBack' });
       expect(await cluster.after(writeMany([1], () => Promise.reject(error)))).to.equal(error);
       expect(sent()).to.deep.equal(['reserve 1']);
     });
 
+    // Checks rule 46.
     it('reports in its error that a late record is committed if the rewrite is rolled back', async () => {
       override = (op) => (op === 'settle 2 #2' ? late(2n) : undefined);
       const error = await cluster.after(writeMany([1, 2], () => stored.length > 1 && rollBack()));
@@ -384,6 +393,7 @@ describe('client/writing/writer', () => {
     let controller: AbortController;
     beforeEach(() => void (controller = new AbortController()));
 
+    // Checks rule 46.
     it('cancels an unanswered reserve', async () => {
       cluster.script = ['lost'];
       const call = writeMany([1], undefined, { signal: controller.signal });
@@ -393,6 +403,7 @@ describe('client/writing/writer', () => {
       expect([stored, sent()]).to.deep.equal([[], ['reserve 1', 'cancel 1']]);
     });
 
+    // Checks rule 46.
     it('is passed on to a running store callback, whose number is still settled after it commits', async () => {
       const store: StoreRecords = async (_seqs, signal) => {
         controller.abort('gone');
@@ -403,6 +414,7 @@ describe('client/writing/writer', () => {
       expect(sent()).to.deep.equal(['reserve 1', 'settle 1 #1']);
     });
 
+    // Checks rule 46.
     it('cancels the reserve() of a new id, but never cancels an id that the caller supplied', async () => {
       override = (op) => (op.startsWith('reserve') ? 'lost' : undefined);
       const { signal } = controller;
@@ -418,6 +430,7 @@ describe('client/writing/writer', () => {
   });
 
   describe('close', () => {
+    // Checks rule 46.
     it('rejects other calls immediately, and settles a write that ends within CLOSE_GRACE_MS', async () => {
       const write = writeMany([1, FAR], () => sleep(cluster.clock, 1_000));
       await cluster.after(write);

@@ -153,6 +153,7 @@ describe('subscriptions on the Redis port', () => {
     expect(await heard(redis)).to.deep.equal(['message stable:key:a 3']);
   });
 
+  // Checks rule 46.
   it('repeats the outage error after a timer raises the stable number, and the state on recovery', async () => {
     const { redis } = await open();
     await heard(redis, 'SUBSCRIBE stable:key:a');
@@ -166,6 +167,7 @@ describe('subscriptions on the Redis port', () => {
     expect(await heard(redis)).to.deep.equal(['message stable:key:a 5']);
   });
 
+  // Checks rule 46.
   it('sends the error of a channel although the last other channel is unsubscribed first', async () => {
     const { redis } = await open();
     const lines = await heard(redis, 'SUBSCRIBE stable:key:a stable:uid:x', 'UNSUBSCRIBE stable:key:a');
@@ -192,6 +194,7 @@ describe('subscriptions on the Redis port', () => {
     });
   }
 
+  // Checks rule 46.
   it('sends the known states of 5,000 channels after the last confirmation of their SUBSCRIBE', async () => {
     const { redis, connect, backend } = await open({ clock: WITHOUT_TIMERS });
     const names = Array.from({ length: 5_000 }, (_, at) => `stable:uid:${at}`);

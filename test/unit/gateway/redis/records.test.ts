@@ -54,6 +54,7 @@ describe('writers and readers on the Redis port', () => {
     expect(await redis.say(`SEQ.SETTLE ${ticket} 5`)).to.deep.equal([]);
   });
 
+  // Checks rule 46.
   it('cancels no reservation when one counter of a SEQ.RESERVE with ID fails', async () => {
     const asked: string[] = [];
     const perform: FakeOwners['perform'] = ({ type, counter }) => {
@@ -65,6 +66,7 @@ describe('writers and readers on the Redis port', () => {
     expect(asked).to.deep.equal(['reserve', 'reserve']);
   });
 
+  // Checks rule 46.
   it('releases the remaining reservations of a failed SEQ.RESERVE on SEQ.CANCEL ID', async () => {
     const redis = await open();
     const group = `ID failed UID 71 ${2n ** 40n} 72`;

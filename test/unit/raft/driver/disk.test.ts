@@ -5,6 +5,7 @@ import { codeOf, DriverFixture, TICK_MS, watch } from './fixture.ts';
 const ELECTION_MS = 10 * TICK_MS;
 
 describe('RaftDriver, a disk that hangs (Raft hazard 11)', () => {
+  // Checks Raft hazard 11.
   it('makes the leader hand over after an election timeout, losing no acknowledged entry', async () => {
     const fixture = new DriverFixture(3);
     const leader = await fixture.begin();
@@ -111,6 +112,7 @@ describe('RaftDriver, a disk that hangs (Raft hazard 11)', () => {
     ]);
   });
 
+  // Checks Raft hazard 11.
   it('does not block the quorum check, so an isolated leader steps down', async () => {
     const fixture = new DriverFixture(3);
     const leader = await fixture.begin();

@@ -18,6 +18,7 @@ describe('RaftDriver', () => {
       expect(fixture.nodes.filter(({ driver }) => driver.isReadyLeader)).to.deep.equal([leader]);
     });
 
+    // Checks Raft hazard 12.
     it('is not ready until its vote and its no-op are on disk', async () => {
       const fixture = new DriverFixture(1);
       const { driver, storage } = fixture.node(1);
@@ -174,6 +175,7 @@ describe('RaftDriver', () => {
       await fixture.expectRecovery();
     });
 
+    // Checks Raft hazard 47.
     it('rejects with an indefinite UNAVAILABLE if leadership is lost after the entry was sent', async () => {
       const fixture = new DriverFixture(3);
       const leader = await fixture.begin();
@@ -203,6 +205,7 @@ describe('RaftDriver', () => {
       await fixture.expectRecovery();
     });
 
+    // Checks Raft hazard 47.
     it('rejects with a definite NOT_LEADER if leadership is lost while the proposal is queued', async () => {
       const fixture = new DriverFixture(3);
       const { id, driver } = await fixture.begin();
@@ -313,6 +316,7 @@ describe('RaftDriver', () => {
   });
 
   describe('a late tick', () => {
+    // Checks Raft hazard 10.
     it('handles waiting messages first, and skips the missed ticks', async () => {
       const held: (() => void)[] = [];
       let isHolding = false;

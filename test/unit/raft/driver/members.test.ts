@@ -125,6 +125,7 @@ describe('RaftDriver, membership changes', () => {
     expect([after.value?.result, fixture.node(4).machine.commands.at(-1)]).to.deep.equal(['A', 'a']);
   });
 
+  // Checks Raft hazard 30.
   it('are persisted in the same write as the applied index', async () => {
     const fixture = new DriverFixture(1);
     const { driver, storage } = await fixture.begin();

@@ -30,6 +30,7 @@ describe('RaftDriver, reads', () => {
       expect([read.value, driver.core.log.appliedIndex]).to.deep.equal([2, 2]);
     });
 
+    // Checks Raft hazard 43.
     it('uses one round for all reads of a turn', async () => {
       const fixture = new DriverFixture(3);
       const { driver } = await fixture.begin();

@@ -6,6 +6,7 @@ import { DriverFixture, type DriverNode, TICK_MS, watch } from './fixture.ts';
 const ELECTION_MS = 10 * TICK_MS;
 const SLOW_MS = 4 * ELECTION_MS;
 
+// Checks Raft hazard 11.
 describe('RaftDriver on slow disks', () => {
   let fixture: DriverFixture;
   let leader: DriverNode;

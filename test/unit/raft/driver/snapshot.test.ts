@@ -75,6 +75,7 @@ describe('RaftDriver, snapshots', () => {
     await fixture.expectRecovery();
   });
 
+  // Checks Raft hazard 40.
   it('are acknowledged only once they are on disk, and nothing is applied meanwhile', async () => {
     const { fixture, away } = await withOneAway();
     await holdAtSnapshot(fixture, away);
@@ -161,6 +162,7 @@ describe('RaftDriver, compaction', () => {
     }
   });
 
+  // Checks Raft hazard 33.
   it('never passes the applied index on disk', async () => {
     const fixture = new DriverFixture(1, { driver: { keptEntries: 0 } });
     const leader = await fixture.begin();

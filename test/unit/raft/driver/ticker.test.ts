@@ -8,6 +8,7 @@ import { TestNode } from '../../../harness/fixtures/raft-node.ts';
 const TICK_MS = 50;
 const LIMITS = { electionTicks: 10, heartbeatTicks: 2 };
 
+// Checks Raft hazard 10.
 describe('Ticker', () => {
   let clock: VirtualClock;
   let wakeUps: number;

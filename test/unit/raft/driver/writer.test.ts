@@ -82,6 +82,7 @@ function hard(commitIndex: number, mustSync: boolean): AppendWork {
 }
 
 describe('LogWriter', () => {
+  // Checks Raft hazard 2.
   it('keeps one write in flight, and batches the rest into the next (group commit)', async () => {
     const desk = new Desk();
     desk.storage.hold();
@@ -222,6 +223,7 @@ describe('LogWriter', () => {
   });
 
   describe('applied state', () => {
+    // Checks Raft hazard 35.
     it('is written once with the next append, together with its index', async () => {
       const desk = new Desk([1, 1]);
       desk.apply(1, 'a');
@@ -266,6 +268,7 @@ describe('LogWriter', () => {
   });
 
   describe('a snapshot', () => {
+    // Checks Raft hazard 40.
     it('gets a separate write, in order with the surrounding appends', async () => {
       const desk = new Desk([1, 1]);
       const works = [appending([1], 3), installing(11), appending([4], 12)];
@@ -386,6 +389,7 @@ describe('LogWriter', () => {
   });
 
   describe('a disk that fails', () => {
+    // Checks Raft hazard 38.
     it('is reported once, and nothing is acknowledged or written afterwards', async () => {
       const desk = new Desk();
       desk.storage.failure = new Error('no space left');

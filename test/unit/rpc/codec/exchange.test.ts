@@ -22,6 +22,7 @@ const UINT32S = [0, 1, 0x7f, 0x80, 2 ** 14, 2 ** 31, 2 ** 32 - 1];
 const UINT64S = [0n, 1n, 2n ** 32n - 1n, 2n ** 32n, 2n ** 53n, 2n ** 63n - 1n, 2n ** 64n - 1n];
 
 describe('Exchange codec', () => {
+  // Checks rule 46.
   it('encodes and decodes frames exactly like the generated code', () => {
     const random = new SeededRandom(1);
     for (let count = 0; count < MESSAGES; count++) {

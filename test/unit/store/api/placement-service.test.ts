@@ -433,6 +433,7 @@ describe('PlacementService', () => {
         expect((await refusal(enable(change))).message).to.include('never change');
     });
 
+    // Checks rule 46.
     it('raiseWriteTimeout lowers only with allowLower, and getArbiter shows the progress', async () => {
       const lower = (allowLower: boolean) =>
         channel.call(Placement.raiseWriteTimeout, { writeTimeoutMs: 1_000, reason: '', allowLower }, CALL);
@@ -453,6 +454,7 @@ describe('PlacementService', () => {
       ).to.include('100ms to 1h');
     });
 
+    // Checks rule 46.
     it('require a bump after a restore', async () => {
       node.state.setLineage([WEST.clusterId]);
       expect((await refusal(enable())).message).to.include('--bump N');

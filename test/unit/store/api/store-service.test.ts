@@ -187,6 +187,7 @@ describe('StoreService', () => {
     expect([node.proposed, authority.identityOf]).to.deep.equal([[], []]);
   });
 
+  // Checks rule 41.
   it('sends no windows to an AllocSvr that would ignore own ceilings or counts no replies', async () => {
     const calls = [undefined, { ...windowQuery, knownLevel: 2 }].flatMap((query) => [
       () => renew({ windowQuery: query }),
@@ -264,6 +265,7 @@ describe('StoreService', () => {
       expect([error.redirect, error.definite]).to.deep.equal([{ id: 's2', address: 's2:7100' }, true]);
     });
 
+    // Checks rule 17.
     it('is rejected without a quorum, and is not recorded', async () => {
       node.duringConfirmation = () => {
         throw NOT_LEADER;
@@ -391,6 +393,7 @@ describe('StoreService', () => {
     const confirm = (...sections: (readonly [section: number, epoch: bigint])[]) =>
       channel.call(Store.confirm, { ...A, sections: sections.map(([section, epoch]) => ({ section, epoch })) }, CALL);
 
+    // Checks rule 29.
     it('confirms ownership by a quorum round that starts after the call', async () => {
       node.store.register(run('a2'));
       node.store.assign(A, 0, 3);

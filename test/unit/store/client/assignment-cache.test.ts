@@ -158,6 +158,7 @@ describe('AssignmentCache', () => {
     expectCurrent(await refresh());
   });
 
+  // Checks rule 41.
   it('rejects stores whose cluster level is too old, and a reply without a page', () => {
     for (const clusterLevel of [undefined, 2])
       expect(() => assignmentFromWire({ ...replyTo(), clusterLevel })).to.throw('too old for this AllocSvr');

@@ -13,6 +13,7 @@ describe('Handshake', () => {
     expect(judged(memberWith(UUID_OF_2))).to.equal('accepted');
   });
 
+  // Checks Raft hazard 29.
   it('rejects a known node with a different data directory, such as a wiped one', () => {
     expect(judged(memberWith(OTHER_UUID))).to.equal('wrongUuid');
   });

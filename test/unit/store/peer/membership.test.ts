@@ -23,6 +23,7 @@ describe('PeerTransport, membership changes', () => {
     peer.transport.refresh();
   }
 
+  // Checks Raft hazard 9.
   it('notifies a removed node when it connects, and that node stops dialing its peers', async () => {
     const [one, two] = [fixture.peer(1, [2, 3]), fixture.peer(2, [3])];
     two.removed.add(uuidOf(1));
@@ -68,6 +69,7 @@ describe('PeerTransport, membership changes', () => {
     }
   });
 
+  // Checks Raft hazard 29.
   it('closes the stream of a member whose data directory was replaced', async () => {
     const two = fixture.peer(2);
     const stream = fixture.rawStreamTo(await two.listen());

@@ -99,6 +99,7 @@ describe('snapshots between peers', function () {
   });
 
   for (let frame = 1; frame <= 2 + CHUNK_COUNT; frame += 1) {
+    // Checks Raft hazard 39.
     it(`resume after the connection breaks at frame ${frame}`, async () => {
       const { one, two, door } = await pair();
       let chunksAgain = 0;
@@ -114,6 +115,7 @@ describe('snapshots between peers', function () {
       expect(one.eventsOf('snapshotSent')[0]?.attemptCount).to.equal(2);
     });
 
+    // Checks Raft hazard 39.
     it(`restart after the receiver dies at frame ${frame}`, async () => {
       const { one, two, door } = await pair();
       const again = fixture.peer(2, [1, 2]);
@@ -131,6 +133,7 @@ describe('snapshots between peers', function () {
       expect(two.received.length, 'a dying receiver installs it whole or not at all').to.equal(hadAll ? 1 : 0);
     });
 
+    // Checks Raft hazard 39.
     it(`resume after the sender dies at frame ${frame}`, async () => {
       const { one, two, address } = await pair();
       let isDead = false;

@@ -357,6 +357,7 @@ describe('peer transport', () => {
       }
     });
 
+    // Checks Raft hazard 48.
     it('bounds the send queue when the peer does not read, and resets it for the next connection', async () => {
       const two = fixture.peer(2, [1]);
       const door = fixture.opened(await FaultyProxy.open({ swallowed: 0, target: await two.listen() }));

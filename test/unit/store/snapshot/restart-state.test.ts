@@ -24,6 +24,7 @@ describe('forced recovery', () => {
     return store;
   }
 
+  // Checks rule 8.
   it('raises every section above its old ceiling, with a new epoch and no owner', () => {
     const { state } = used();
     expect(recoverState(state, recovery)).to.equal(70);
@@ -51,6 +52,7 @@ describe('forced recovery', () => {
     expect(state.wasMember({ id: 1, nodeUuid: founder.nodeUuid })).to.equal(true);
   });
 
+  // Checks rule 8.
   it('retires every incarnation, so only new ones can register and raise', () => {
     const store = used();
     recoverState(store.state, recovery);
@@ -170,6 +172,7 @@ describe('restoreState', () => {
     expect(state.cluster?.sets.sets).to.deep.equal([restored, other]);
   });
 
+  // Checks rule 38.
   it('clears the set map and persists isRehearsal in a rehearsal', () => {
     const state = withMap();
     restoreState(state, { ...restoration, isRehearsal: true });

@@ -45,6 +45,7 @@ describe('per-slot ceilings in the store', () => {
 
   beforeEach(() => found(3));
 
+  // Checks rule 39.
   it('keep the highest value, and survive a restart and a change of owner', () => {
     for (const ceiling of [5_000n, 9_000n, 5_000n]) raise(3, ceiling);
     const before = dump(store.state);
@@ -76,6 +77,7 @@ describe('per-slot ceilings in the store', () => {
     expect(store.state.version.value).to.equal(before + 1);
   });
 
+  // Checks rule 39.
   it('fold the lowest into maxSeq when the section is full', () => {
     raise(1, 9_000n);
     raise(2, 5_000n);
@@ -87,18 +89,21 @@ describe('per-slot ceilings in the store', () => {
     expect(shown()).to.equal('(0, 5000] 1:9000 3:7000');
   });
 
+  // Checks rule 40.
   it('keep a release from lowering maxSeq below a folded ceiling', () => {
     for (const [slot, ceiling] of [5_000n, 7_000n, 9_000n].entries()) raise(slot, ceiling);
     store.release(A, releaseOf(KEYS, 1, 40n));
     expect(shown()).to.equal('(5000, 5000] 1:7000 2:9000');
   });
 
+  // Checks rule 40.
   it('let the release lower maxSeq in a section that never folded', () => {
     raise(1, 9_000n);
     store.release(A, releaseOf(KEYS, 1, 40n));
     expect(shown()).to.equal('(40, 40] 1:9000');
   });
 
+  // Checks rule 39.
   it('never merge their section into a range', () => {
     raise(1, 9_000n);
     raise(1, 9_000n, { section: KEYS + 1 });
@@ -108,6 +113,7 @@ describe('per-slot ceilings in the store', () => {
     ).to.deep.equal(['1/0', '1/1', '1/1', '1/0']);
   });
 
+  // Checks rule 42.
   it('are all bumped by a restore', () => {
     raise(1, 9_000n);
     recoverState(store.state, { member: MEMBER, generation: GENERATION + 1, bump: 50n });
@@ -124,6 +130,7 @@ describe('per-slot ceilings in the store', () => {
     expect([shown(), highestTraffic(store.state)]).to.deep.equal(['(150, 150] 1:9850', 1_050n]);
   });
 
+  // Checks rule 42.
   it('let GrowthMeter measure a busy key despite a larger, imported key in its section', () => {
     const meter = new GrowthMeter();
     const sample = (minute: number): void => atOnce(meter.sample(store.state, minute * SAMPLE_EVERY_MS));

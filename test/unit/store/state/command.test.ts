@@ -136,6 +136,7 @@ describe('command encoding', () => {
     );
   });
 
+  // Checks rule 28.
   it('throws PROTOCOL for an unknown or empty command', () => {
     // Field 1000, a message: what a later version might write.
     const later = Uint8Array.from([0xc2, 0x3e, 0x02, 0x08, 0x01]);

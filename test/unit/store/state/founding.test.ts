@@ -20,6 +20,7 @@ describe('the founding id of a cluster', () => {
     return store;
   }
 
+  // Checks rule 35.
   it('differs when the stores start on new directories, even within the same second', () => {
     expect(idOf(founded('1'))).to.match(/^[0-9a-f]{32}$/);
     expect(idOf(founded('1'))).to.not.equal(idOf(founded('2')));
@@ -30,6 +31,7 @@ describe('the founding id of a cluster', () => {
     expect(idOf(new TestReplica(store.disk, 1))).to.equal(idOf(store));
   });
 
+  // Checks rule 35.
   it('survives a restore and a forced recovery', () => {
     const store = founded('1');
     const before = idOf(store);

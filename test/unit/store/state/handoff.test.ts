@@ -15,6 +15,7 @@ function handoffIn(store: TestReplica, caller = B) {
 }
 
 describe('state machine: hand-off', () => {
+  // Checks rule 15.
   it('commits the digest in the release entry and shows it to the planned successor, in the same entry', () => {
     const store = TestReplica.with(A, B);
     store.assign(A, 0);
@@ -54,6 +55,7 @@ describe('state machine: hand-off', () => {
     expect(handoffIn(store)).to.include({ epoch: 1, digest: DIGEST });
   });
 
+  // Checks rule 15.
   it('expires with the next epoch, so epoch e + 2 never sees it', () => {
     const crashed = TestReplica.with(A, B);
     crashed.assign(A, 0);
@@ -72,6 +74,7 @@ describe('state machine: hand-off', () => {
     expect(handoffIn(released)).to.equal(undefined);
   });
 
+  // Checks rule 15.
   it('is cleared by a forced recovery', () => {
     const store = TestReplica.with(A, B);
     store.assign(A, 0);
@@ -123,6 +126,7 @@ describe('state machine: hand-off', () => {
 });
 
 describe('state machine: incarnations that ended', () => {
+  // Checks rule 10.
   it('rejects every command of an incarnation reported dead, including register', () => {
     const store = TestReplica.with(A, B);
     store.assign(A, 0);
@@ -152,6 +156,7 @@ describe('state machine: incarnations that ended', () => {
     expect(store.state.isCurrent(LATER_A)).to.equal(true);
   });
 
+  // Checks rule 10.
   it('keeps the sections of a removed AllocSvr until its lease ends, and forgets one without sections', () => {
     const store = TestReplica.with(A, B);
     store.assign(A, 0);

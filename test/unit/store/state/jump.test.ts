@@ -59,6 +59,7 @@ describe('the age of the data', () => {
     expect(rate()).to.equal(100_000);
   });
 
+  // Checks rule 46.
   it('leaves jumps and large advances out of the rate', () => {
     store.raise(A, raiseOf(3, 1, 10n ** 12n));
     jump(10n ** 11n);

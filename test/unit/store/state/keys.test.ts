@@ -75,6 +75,7 @@ describe('committed key slots', () => {
     }
   });
 
+  // Checks rule 46.
   it('cannot be changed by a second enableKeys', () => {
     expectRefused(
       storeAfter([ENABLE]),
@@ -87,6 +88,7 @@ describe('committed key slots', () => {
     for (const command of [ENABLE, timeout(20_000)]) expectRefused(storeAfter([], 1), command, 'level 2');
   });
 
+  // Checks rule 46.
   it('are kept and bumped by a restore and by a recovery, with the write timeout', () => {
     for (const restart of [restore, recover]) {
       const store = storeAfter([ENABLE, timeout(20_000)]);
@@ -101,6 +103,7 @@ describe('committed key slots', () => {
     }
   });
 
+  // Checks rule 46.
   it('are retired permanently when the set joins another set map', () => {
     for (const command of [RETIRE, joinMap('other')]) {
       const store = storeAfter([ENABLE, command]);
@@ -110,6 +113,7 @@ describe('committed key slots', () => {
     }
   });
 
+  // Checks rule 46.
   it('can be enabled only in the home set, and cannot be retired there', () => {
     expectRefused(storeAfter([joinMap('other')]), ENABLE, 'enable them in other');
     const home = storeAfter([ENABLE, joinMap('own')]);
@@ -153,6 +157,7 @@ describe('a routing table with key slots', () => {
     }
   });
 
+  // Checks rule 46.
   it('shows only uids to a reader that skips the new fields, in deltas too', () => {
     const store = storeAfter([ENABLE]);
     const withoutKeys = () => tableFromWire({ ...tableToWire(store.state.table()!), keys: undefined });

@@ -10,6 +10,7 @@ import { dump, INIT, MOTIVE, raiseOf, releaseOf, run, TestReplica } from '../../
 const A = run('a1');
 
 describe('replica', () => {
+  // Checks invariant 6.
   it('has equal hashes at equal indexes, and no hash before the first command', () => {
     const [one, other] = [new TestReplica(), new TestReplica()];
     expect(one.replica.hash).to.equal('');
@@ -23,6 +24,7 @@ describe('replica', () => {
     }
   });
 
+  // Checks rule 28.
   it('stops at an entry from a newer version, and leaves its state unchanged', () => {
     const { replica } = TestReplica.with(A);
     const before = { hash: replica.hash, state: dump(replica.state) };
@@ -179,6 +181,7 @@ describe('replica', () => {
       return store.replica.applyConfChange(entry, confChangeOf(...args));
     }
 
+    // Checks Raft hazard 27.
     it('adds a learner, promotes it, removes it, and never readmits it', () => {
       const add = { type: 'add', member: joiner, wantsVote: true, replacesId: undefined } as const;
       expect(change(add).isAccepted).to.equal(true);

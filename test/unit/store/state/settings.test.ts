@@ -85,6 +85,7 @@ describe('state machine: the lease', () => {
     restarted(store);
   });
 
+  // Checks rule 23.
   it('keeps the longer wait after the lease is lowered, until a leader has waited that long', () => {
     const store = TestReplica.with(A);
     set(store, 1_000);
@@ -94,6 +95,7 @@ describe('state machine: the lease', () => {
     expect(store.state.cluster?.waitMs).to.equal(waitMsOf(lease(1_000)));
   });
 
+  // Checks rule 23.
   it('refuses settleWait for another term or leaseNumber, and keeps the wait', () => {
     const store = TestReplica.with(A);
     set(store, 1_000);
@@ -202,6 +204,7 @@ describe('state machine: the set map', () => {
     store.run({ type: 'setSets', basedOn, sets, isCopy, ...MOTIVE });
   const map = (version: number, ...sets: SetMap['sets']): SetMap => ({ version, home: 'main', sets });
 
+  // Checks rule 1.
   it('changes by compare-and-set in the home set, and raises the routing version', () => {
     const store = TestReplica.with(A);
     const { value } = store.state.version;
@@ -275,6 +278,7 @@ describe('state machine: the set map', () => {
 
   const rows: readonly (readonly [string, SetMap, string])[] = [
     ['another cluster without a lineage', map(2, OWN, plain(successor)), 'must stay so'],
+    // Checks rule 1.
     ['a moved range', map(2, OWN, { ...OTHER, lastUid: 2_000n }), 'must stay so'],
     ['the removal of a set', map(2, OWN), 'must stay in the map'],
     ['a map without the local set', { ...map(2, OTHER), home: 'more' }, 'must have cluster'],

@@ -13,6 +13,7 @@ const script = fc.array(fc.nat(), { maxLength: 80, size: 'max' });
 describe('state machine: properties', function () {
   this.timeout(30_000);
 
+  // Checks invariant 4.
   it('keeps its invariants after each command, and changes nothing when it refuses', async () => {
     const told = new Map<string, number>();
     await fc.assert(

@@ -87,6 +87,7 @@ describe('state machine: member', () => {
 });
 
 describe('state machine: register', () => {
+  // Checks rule 9.
   it('supersedes the previous incarnation, rejects its raises, and leaves its sections unserved', () => {
     const store = TestReplica.with(A);
     store.assign(A, 0);
@@ -118,6 +119,7 @@ describe('state machine: register', () => {
 });
 
 describe('state machine: assign', () => {
+  // Checks rule 3.
   it('opens a new epoch: base is the old maxSeq, and the first window comes in the same entry', () => {
     const store = TestReplica.with(A, B);
     expect(store.assign(A, 0, 70)).to.deep.include({ type: 'decided', sectionCount: 70 });
@@ -127,6 +129,7 @@ describe('state machine: assign', () => {
     expect([4, 5].map((number) => show(store.section(number)))).to.deep.equal(['a1 e1 (0, 100]', 'a2 e2 (1000, 1100]']);
   });
 
+  // Checks rule 5.
   it('is rejected unless the arbiter decided in the term of the entry', () => {
     const store = TestReplica.with(A);
     for (const term of [1, 3])
@@ -134,6 +137,7 @@ describe('state machine: assign', () => {
     expect(store.run(decision(store, 'assign', 2), 2).type).to.equal('decided');
   });
 
+  // Checks rule 5.
   it('is refused when the table changed since the decision, or is of another generation', () => {
     const store = TestReplica.with(A);
     const late = decision(store, 'assign', 1);
@@ -172,6 +176,7 @@ describe('state machine: assign', () => {
 });
 
 describe('state machine: raise', () => {
+  // Checks rule 2.
   it('checks owner, incarnation and epoch for each item separately', () => {
     const store = TestReplica.with(A, B);
     store.assign(A, 0, 2);
@@ -196,6 +201,7 @@ describe('state machine: raise', () => {
     expectNothingRaised(store, () => store.raise({ ...A, allocId: B.allocId }, raiseOf(0, 1, 900n)), 'NOT_OWNER', '');
   });
 
+  // Checks rule 2 and Raft hazard 46.
   it('is idempotent: a repeated or late raise keeps and returns the higher maxSeq', () => {
     const store = TestReplica.with(A);
     store.assign(A, 0);
@@ -306,6 +312,7 @@ describe('state machine: release', () => {
     expect(show(store.section(0))).to.equal('nobody e1 (37, 37]');
   });
 
+  // Checks rule 6.
   it('accepts a true maximum only from base to maxSeq, inclusive', () => {
     for (const [trueMax, count] of [
       [99n, 0],
@@ -324,6 +331,7 @@ describe('state machine: release', () => {
     }
   });
 
+  // Checks rule 6.
   it('is rejected if repeated, or unless owner, incarnation and epoch match', () => {
     const store = TestReplica.with(A, B);
     store.assign(A, 0);
@@ -343,6 +351,7 @@ describe('state machine: release', () => {
     expectNoChange(store, () => expect(store.release(A, releaseOf(0, 2, 150n))).to.deep.include({ refusedCount: 1 }));
   });
 
+  // Checks rule 6.
   it('is refused in another generation', () => {
     const store = TestReplica.with(A);
     store.assign(A, 0);

@@ -38,10 +38,12 @@ function stateOf(snapshot: Uint8Array): StoreState {
 
 describe('lowering the write timeout', () => {
   const ROWS: readonly (readonly [string, readonly Command[], readonly number[]])[] = [
+    // Checks rule 46.
     ["shortens only the writers' time at first", [lower(1_000)], [1_000, 10_000]],
     ["shortens the readers' wait on settleWriteTimeout", [lower(1_000), settle(1)], [1_000, 1_000]],
     ['is not restarted by a repeated request', [lower(1_000), lower(1_000), settle(1)], [1_000, 1_000]],
     [
+      // Checks rule 46.
       'keeps the old wait for readers after a raise below the old timeout',
       [lower(1_000), raise(5_000)],
       [5_000, 10_000],
@@ -61,6 +63,7 @@ describe('lowering the write timeout', () => {
     ['to a higher value', [lower(1_000)], lower(2_000)],
     ['through raiseWriteTimeout', [lower(1_000)], raise(500)],
     ['at the settle step for another term', [lower(1_000)], settle(1, TERM - 1)],
+    // Checks rule 46.
     ['at the settle step for an earlier lowering', [lower(1_000), raise(10_000), lower(1_000)], settle(1)],
     ['at the settle step if it was cancelled', [lower(1_000), raise(10_000)], settle(1)],
   ];

@@ -38,6 +38,7 @@ describe('a corrupt data directory', function () {
   });
 
   for (const { name, files } of KINDS) {
+    // Checks Raft hazard 36.
     it(`with one flipped bit in ${name} is rejected or loses no acknowledged write`, async () => {
       const random = new SeededRandom(7);
       const bits = fixture

@@ -55,6 +55,7 @@ describe('a disk that fails once', function () {
     ['before', 'ENOSPC', 'ENOSPC before any byte is written'],
     ['short', 'ENOSPC', 'ENOSPC after a partial write'],
   ] as const) {
+    // Checks Raft hazard 38.
     it(`ends the process before it acknowledges a write that is not durable: ${what}`, async () => {
       const tally = { runs: 0, acknowledged: 0, lost: 0, notEnded: 0 };
       for (let failAt = 1; failAt <= PLACES; failAt += 1) {

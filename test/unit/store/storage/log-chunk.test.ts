@@ -36,6 +36,7 @@ describe('log chunk encoding', () => {
     );
   });
 
+  // Checks Raft hazard 36.
   it('detects every single flipped bit', () => {
     const { bytes } = encodeChunk(entriesOf([1, 2, 2], 7), CHAIN_START);
     for (let bit = 0; bit < bytes.length * 8; bit += 1) {

@@ -25,6 +25,7 @@ describe('ChunkedLog', () => {
     expect(loaded.lastHash).to.deep.equal(log.lastHash);
   });
 
+  // Checks Raft hazard 37.
   it('reports corruption if the first or a middle chunk is missing', () => {
     const { chunks } = written([entriesOf([1, 1]), entriesOf([1], 3), entriesOf([2, 2], 4)]);
     for (const missing of [1, 3]) {

@@ -149,6 +149,7 @@ describe('DiskStorage, opening', () => {
       expect((await fixture.opened()).storage.lastIndex).to.equal(8);
     });
 
+    // Checks Raft hazard 33.
     it('delays compaction until the commit index is on disk', async () => {
       await fixture.filled();
       const { storage } = await fixture.opened();
@@ -185,6 +186,7 @@ describe('DiskStorage, opening', () => {
       [8, 'a log that ends at the same entry'],
       [20, 'a log that becomes longer'],
     ] as const) {
+      // Checks Raft hazard 31.
       it(`is atomic wherever a crash occurs: ${what}`, async () => {
         await fixture.filled();
         const old = contentOf(await fixture.opened());

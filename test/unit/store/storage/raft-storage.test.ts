@@ -152,6 +152,7 @@ describe('DiskStorage', () => {
       });
     }
 
+    // Checks Raft hazard 37.
     it('when the last chunk is corrupt and the marker lags behind it', async () => {
       await fixture.filled();
       const marker = await readFile(folder.in('data', 'marker'));
@@ -192,6 +193,7 @@ describe('DiskStorage', () => {
       });
     }
 
+    // Checks Raft hazard 32.
     it('when the applied index is corrupt or missing', async () => {
       await fixture.filled();
       await fixture.tamper(async (db) => db.put('applied', flipped((await db.get('applied'))!)));
@@ -310,6 +312,7 @@ describe('DiskStorage', () => {
   });
 
   describe('durability', () => {
+    // Checks Raft hazard 34 and Raft hazard 35.
     it('syncs every write, including the first', async () => {
       const { steps, restore } = await spyOnDisk(folder.in('spare'));
       try {
@@ -322,6 +325,7 @@ describe('DiskStorage', () => {
       expect([writes[0], writes.length]).to.deep.equal(['batch identity,start,applied,hard synced', 6]);
     });
 
+    // Checks Raft hazard 1.
     it('syncs the batch and then the marker before the write of a vote resolves', async () => {
       const { storage } = await fixture.opened();
       const { steps, restore } = await spyOnDisk(folder.in('spare'));

@@ -183,6 +183,7 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
         expect(await refusal(storage, entriesOf([1], 0))).to.be.instanceOf(Error);
       });
 
+      // Checks Raft hazard 17.
       it('rejects a write with a gap', async () => {
         expect(await refusal(storage, [...entriesOf([1], 1), ...entriesOf([1], 3)])).to.be.instanceOf(Error);
         await reopen();
@@ -255,6 +256,7 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
         expect(opened.state.has('a')).to.equal(true);
       });
 
+      // Checks Raft hazard 2.
       it('is written atomically with entries and hard state', async () => {
         await append(storage, [1]);
         await storage.write({
