@@ -13,7 +13,11 @@ const SOURCES = ['src', 'test', 'examples', 'scripts', 'bin'];
 const TASKS: Readonly<Record<string, () => void>> = {
   lint,
   format: () => run('biome', ['format', '--write', '.']),
-  coverage: () => run('c8', [process.execPath, 'test/stages/main.ts', 'test', ...process.argv.slice(3)]),
+  coverage: () => {
+    // V8 reports less precise coverage for code from the compile cache.
+    process.env['NODE_DISABLE_COMPILE_CACHE'] = '1';
+    run('c8', [process.execPath, 'test/stages/main.ts', 'test', ...process.argv.slice(3)]);
+  },
   proto: () => {
     run('buf', ['lint']);
     run('buf', ['generate']);

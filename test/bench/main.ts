@@ -1,5 +1,5 @@
 // `npm run bench`: seqsvr beside Redis and bare Node servers, in turns on one machine.
-import { readFileSync, writeFileSync } from 'node:fs';
+import { readFileSync, writeFileSync, statfsSync } from 'node:fs';
 import { cpus } from 'node:os';
 import { messageOf } from '../../src/base/errors.ts';
 import { quietGrpc } from '../../src/rpc/transport.ts';
@@ -22,10 +22,12 @@ import { measureBesidePrevious } from './previous.ts';
 import { measureRecommended } from './recommended.ts';
 import { report } from './report.ts';
 import { measureRest } from './rest.ts';
-import { makeScratch } from '../harness/scratch.ts';
 import { Stage } from './stage.ts';
 import { measureWire } from './wire/latency.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
+/** The statfs(2) types of in-memory file systems. */
+const MEMORY_FILE_SYSTEMS = new Set([0x01021994, 0x858458f6]);
 const EXIT_USAGE = 2;
 const EXIT_INTERRUPTED = 130;
 /** The turns are watched at rest for this many times the length of a round. */
@@ -75,9 +77,10 @@ async function main(): Promise<number> {
     return 0;
   }
   quietGrpc();
-  const scratch = makeScratch('bench');
-  if (!scratch.isOnDisk) console.log(`NOTE: ${scratch.folder} is in memory, where a sync costs nothing`);
-  const stage = new Stage(options, scratch.folder);
+  const scratch = temporaryFolder({ isInProject: true });
+  if (MEMORY_FILE_SYSTEMS.has(statfsSync(scratch).type))
+    console.log(`NOTE: ${scratch} is in memory, where a sync costs nothing`);
+  const stage = new Stage(options, scratch);
   const interrupt = new AbortController();
   const interrupted = new Promise<number>((resolve) =>
     interrupt.signal.addEventListener('abort', () => resolve(EXIT_INTERRUPTED)),
@@ -93,7 +96,6 @@ async function main(): Promise<number> {
     );
   }
   await stage.clear();
-  scratch.dispose();
   return code === EXIT_INTERRUPTED ? code : Math.max(code, reportGuards(stage));
 }
 

@@ -1,11 +1,11 @@
-import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { cpSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { MemorySeqServer } from '../../src/client/testing.ts';
 import { projectRoot } from '../harness/project-root.ts';
 import { runListingScripts } from '../harness/processes/loaded-scripts.ts';
 import '../harness/built-package.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const BUNDLE = join(projectRoot, 'dist', 'bundle');
 
@@ -60,19 +60,14 @@ describe('the bundle for short commands', function () {
   });
 
   it('falls back to the modules without a bundle, and exits with 13 if the program never finishes', async () => {
-    const root = mkdtempSync(join(tmpdir(), 'seqsvr-launcher-'));
-    try {
-      for (const path of ['bin', 'package.json'])
-        cpSync(join(projectRoot, path), join(root, path), { recursive: true });
-      mkdirSync(join(root, 'dist/src/cli'), { recursive: true });
-      writeFileSync(join(root, 'dist/src/cli/main.js'), "console.log('modules'); await new Promise(() => {});");
-      expect(await runListingScripts(join(root, 'bin', 'seqctl'), 'version')).to.include({
-        code: 13,
-        out: 'modules\n',
-      });
-    } finally {
-      rmSync(root, { recursive: true });
-    }
+    const root = temporaryFolder();
+    for (const path of ['bin', 'package.json']) cpSync(join(projectRoot, path), join(root, path), { recursive: true });
+    mkdirSync(join(root, 'dist/src/cli'), { recursive: true });
+    writeFileSync(join(root, 'dist/src/cli/main.js'), "console.log('modules'); await new Promise(() => {});");
+    expect(await runListingScripts(join(root, 'bin', 'seqctl'), 'version')).to.include({
+      code: 13,
+      out: 'modules\n',
+    });
   });
 
   it('comes with the licence of every bundled package', () => {

@@ -5,23 +5,22 @@ import { expect } from 'chai';
 import { PROGRAM } from '../harness/cluster/node-process.ts';
 import { freeServePort, SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.ts';
 import { projectRoot } from '../harness/project-root.ts';
-import { makeScratch } from '../harness/scratch.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 describe('an operator who follows the manual for a second cluster', function () {
   this.timeout(60_000);
-  let scratch: ReturnType<typeof makeScratch>;
+  let scratch: string;
   /** Nothing listens there, so each error names the address that was asked. */
   let staging: string;
   let prod: string;
 
   function stderrOf(line: string, more = {}): string {
-    const env = { ...process.env, XDG_CONFIG_HOME: scratch.folder, ...more };
-    return spawnSync(process.execPath, [PROGRAM, ...line.split(' ')], { cwd: scratch.folder, env, encoding: 'utf8' })
-      .stderr;
+    const env = { ...process.env, XDG_CONFIG_HOME: scratch, ...more };
+    return spawnSync(process.execPath, [PROGRAM, ...line.split(' ')], { cwd: scratch, env, encoding: 'utf8' }).stderr;
   }
 
   before(async () => {
-    scratch = makeScratch('contexts');
+    scratch = temporaryFolder({ isInProject: true });
     [staging, prod] = [`127.0.0.1:${await freeServePort()}`, `127.0.0.1:${await freeServePort()}`];
     stderrOf(`init --out staging --save-context staging --hosts ${staging}`);
     expect(stderrOf('cluster status'), 'a single context is not named').to.not.include('context');
@@ -29,7 +28,6 @@ describe('an operator who follows the manual for a second cluster', function () 
     const page = readFileSync(join(projectRoot, 'docs/operations/three-machines.md'), 'utf8');
     stderrOf(/^seqctl (config use-context .+)/m.exec(page)![1]!);
   });
-  after(() => scratch.dispose());
 
   for (const line of [
     'cluster can-stop store-1',
@@ -56,27 +54,26 @@ describe('an operator who follows the manual for a second cluster', function () 
 
 describe('a named context that SEQSVR_ENDPOINTS overrides', function () {
   this.timeout(120_000);
-  let scratch: ReturnType<typeof makeScratch>;
+  let scratch: string;
   const nodes: ServedNode[] = [];
   const ports = { prod: 0, staging: 0 };
 
   function seqctl(line: string, port = ports.prod, more = {}) {
-    const env = { ...process.env, XDG_CONFIG_HOME: scratch.folder, SEQSVR_ENDPOINTS: `127.0.0.1:${port}`, ...more };
+    const env = { ...process.env, XDG_CONFIG_HOME: scratch, SEQSVR_ENDPOINTS: `127.0.0.1:${port}`, ...more };
     return spawnSync(process.execPath, [PROGRAM, ...line.split(' ')], { env, encoding: 'utf8' });
   }
 
   before(async () => {
-    scratch = makeScratch('contexts');
+    scratch = temporaryFolder({ isInProject: true });
     for (const name of ['prod', 'staging'] as const) {
       ports[name] = await freeServePort();
-      nodes.push(new ServedNode(['serve', '--data', join(scratch.folder, name), '--port', `${ports[name]}`]));
+      nodes.push(new ServedNode(['serve', '--data', join(scratch, name), '--port', `${ports[name]}`]));
       await nodes.at(-1)!.logged('processReady');
     }
     seqctl(`config set-context staging --timeout 9s --endpoints 127.0.0.1:${ports.staging}`);
   });
   after(async () => {
     await Promise.all(nodes.map((node) => node.stop('SIGKILL')));
-    scratch.dispose();
   });
 
   it('prevents changes to another cluster', () => {

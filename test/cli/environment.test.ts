@@ -1,29 +1,19 @@
 import { spawnSync } from 'node:child_process';
-import {
-  chmodSync,
-  closeSync,
-  fstatSync,
-  mkdirSync,
-  mkdtempSync,
-  openSync,
-  readFileSync,
-  rmSync,
-  writeFileSync,
-} from 'node:fs';
-import { tmpdir, userInfo } from 'node:os';
+import { chmodSync, closeSync, fstatSync, mkdirSync, openSync, readFileSync, writeFileSync } from 'node:fs';
+import { userInfo } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { PROGRAM } from '../harness/cluster/node-process.ts';
 import { ServedNode } from '../harness/cluster/served-node.ts';
 import { skip } from '../harness/skip.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 describe('the program under a service manager or in a container', function () {
   this.timeout(60_000);
   let folder: string;
   beforeEach(() => {
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-environment-'));
+    folder = temporaryFolder();
   });
-  afterEach(() => rmSync(folder, { recursive: true }));
 
   /** Returns the lines of a command's standard error. A file stands for the journal's socket. */
   function linesOf(args: readonly string[], inodeOffset = 0n): string[] {

@@ -1,6 +1,5 @@
 import { spawnSync } from 'node:child_process';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { parse, stringify } from 'yaml';
@@ -9,6 +8,7 @@ import { NodeProcess, PROGRAM } from '../harness/cluster/node-process.ts';
 import { freePorts } from '../harness/ports.ts';
 import { skip } from '../harness/skip.ts';
 import { eventually } from '../harness/until.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 /** The script sees no network but its own, and its processes and mounts end with it. */
 const ISOLATION = ['--net', '--mount', '--pid', '--mount-proc', '--kill-child'];
@@ -19,12 +19,11 @@ describe('a cluster from the files of seqctl init', function () {
   let nodes: NodeProcess[] = [];
 
   beforeEach(() => {
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-test-'));
+    folder = temporaryFolder();
   });
 
   afterEach(async () => {
     await Promise.all(nodes.filter(({ isRunning }) => isRunning).map((node) => node.stop('SIGKILL')));
-    rmSync(folder, { recursive: true });
   });
 
   async function expectExit(line: string, code: number, text = ''): Promise<void> {

@@ -1,12 +1,12 @@
 import { execFile } from 'node:child_process';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { promisify } from 'node:util';
 import { expect } from 'chai';
 import { projectRoot } from '../harness/project-root.ts';
 import '../harness/built-package.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 /** Every role, worker and command starts at one of these two files. */
 const PROGRAMS = ['dist/src/cli/main.js', 'dist/bundle/main.js'];
@@ -15,9 +15,8 @@ describe('log rotation signals (SIGUSR1, SIGUSR2, SIGHUP)', function () {
   this.timeout(60_000);
   let folder = '';
   before(() => {
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-signals-'));
+    folder = temporaryFolder();
   });
-  after(() => rmSync(folder, { recursive: true }));
 
   /**
    * Runs `seqsvr version` between two pieces of code, in one process. Resolves with whether the debugger is open at the

@@ -1,12 +1,12 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdirSync, mkdtempSync, rmSync, symlinkSync, truncateSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { mkdirSync, symlinkSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { expect } from 'chai';
 import { MemorySeqServer } from '../../src/client/testing.ts';
 import { projectRoot } from '../harness/project-root.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const CHILD = join(projectRoot, 'test', 'cli', 'wrong-files-child.ts');
 const LOG_LINE = '{"level":30,"time":1,"msg":"served a request \u001b[2J\u009b2J"}\n';
@@ -56,7 +56,7 @@ describe('an invalid input file, with a heap of 128 MB', function () {
 
   before(async () => {
     server = await MemorySeqServer.start();
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-wrong-'));
+    folder = temporaryFolder();
     for (const name of ['data', 'seqsvr']) mkdirSync(join(folder, name));
     symlinkSync(join(folder, 'wrong'), join(folder, 'data', 'cluster.json'));
     symlinkSync(join(folder, 'wrong'), join(folder, 'seqsvr', 'config.yaml'));
@@ -65,7 +65,6 @@ describe('an invalid input file, with a heap of 128 MB', function () {
 
   after(async () => {
     await server.close();
-    rmSync(folder, { recursive: true });
   });
 
   for (const [name, write] of Object.entries({ ...FILES, ...YAML_FILES })) {

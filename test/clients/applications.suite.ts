@@ -1,6 +1,3 @@
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
 import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.ts';
 import { stableAfterMsOf } from '../../src/model/stable.ts';
@@ -19,6 +16,7 @@ import { Users } from './applications/users.ts';
 import { type Heal, NODE_FAULTS, strikeNode, workThrough } from './faults.ts';
 import { LANGUAGES } from './languages.ts';
 import type { Application } from './languages/language.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const PASS_LIMIT_MS = 1_800_000;
 const START_LIMIT_MS = 180_000;
@@ -107,8 +105,7 @@ describe('the example applications on PostgreSQL, behind HAProxy and two gateway
 
   async function startServers(programs: { haproxy: string; postgres: string }): Promise<void> {
     // PostgreSQL may run under another account, which cannot enter the cluster's folder.
-    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-applications-'));
-    stops.push(() => rmSync(folder, { recursive: true, force: true }));
+    const folder = temporaryFolder();
     postgres = await startPostgresServer(programs.postgres, folder);
     stops.push(() => postgres.stop());
     cluster = await TestCluster.start({

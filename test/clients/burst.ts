@@ -5,9 +5,9 @@ import { freeServePort, SERVE_OFFSETS, ServedNode } from '../harness/cluster/ser
 import { ca, leaf } from '../harness/fixtures/certificates.ts';
 import { familyCpuSecondsOf } from '../harness/processes/process-figures.ts';
 import type { Command } from '../harness/processes/run.ts';
-import { makeScratch } from '../harness/scratch.ts';
 import { pause } from '../harness/until.ts';
 import { Program } from '../harness/processes/program.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const SAMPLE_EVERY_MS = 250;
 const OUTAGE_MS = 2_000;
@@ -85,8 +85,7 @@ export class Burst {
 
 /** One node. Its folder has `ca.crt`, `client.crt` and `client.key`. */
 export class BurstNode {
-  readonly #scratch = makeScratch('burst');
-  readonly folder = this.#scratch.folder;
+  readonly folder = temporaryFolder({ isInProject: true });
   readonly hasTls: boolean;
   #port = 0;
   #served: ServedNode | undefined;
@@ -138,7 +137,6 @@ export class BurstNode {
 
   async stop(): Promise<void> {
     await this.#served?.stop('SIGKILL');
-    this.#scratch.dispose();
   }
 
   async serve(): Promise<void> {

@@ -7,12 +7,12 @@ import { parseArgs } from 'node:util';
 import { messageOf } from '../../src/base/errors.ts';
 import { markdownTable, showFixed } from '../harness/markdown.ts';
 import { isAtLeast, RELEASES, releasedProgram, sourceOf } from '../harness/releases/released.ts';
-import { makeScratch } from '../harness/scratch.ts';
 import { Network } from '../harness/network/network.ts';
 import { pause, until } from '../harness/until.ts';
 import { HOSTS, type Site, startSentinel, startSeqsvr, type System, TUNED } from './failover-systems.ts';
 import { compareOnLoopback, ROWS } from './failover-table.ts';
 import { run } from '../harness/processes/run.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const CUT_MS = 10_000;
 const TABLE_RELEASE = '0.5.0';
@@ -86,11 +86,9 @@ async function main(args: readonly string[]): Promise<number> {
   if (!rows.every((row) => Object.hasOwn(ROWS, row)))
     throw new Error(`--rows must be all, or some of ${Object.keys(ROWS).join()}, got ${values.rows}`);
 
-  const scratch = makeScratch('failover');
-  process.once('exit', () => scratch.dispose());
+  const folder = temporaryFolder({ isInProject: true });
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const)
     process.on(signal, () => void stopAll().then(() => process.exit(130)));
-  const { folder } = scratch;
   const verdicts: boolean[] = [];
   if (values.only !== undefined || values.rows === undefined) verdicts.push(await compareWithSentinel(values, folder));
   if (values.rows !== undefined || values.only === undefined) {

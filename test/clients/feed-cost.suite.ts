@@ -1,7 +1,4 @@
 import { randomUUID } from 'node:crypto';
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
 import { expect } from 'chai';
 import { SeqClient } from '../../src/client/client.ts';
 import { freeServePort, SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.ts';
@@ -17,6 +14,7 @@ import { pause } from '../harness/until.ts';
 import { LANGUAGES } from './languages.ts';
 import { prepare } from './languages/language.ts';
 import { Program } from '../harness/processes/program.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const LIMIT_MS = 900_000;
 /** While Python traces its memory, it needs minutes to connect all devices on a busy machine. */
@@ -83,7 +81,7 @@ describe('the cost of a feed (long)', function () {
     await database.protect();
     writes = database.connect({ size: 4 });
     const port = await freeServePort();
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-feed-cost-'));
+    folder = temporaryFolder();
     node = new ServedNode(['serve', '--data', folder, '--port', String(port)]);
     client = SeqClient.lazy({ endpoints: [`127.0.0.1:${port}`], timeoutMs: 60_000, onWarning: () => undefined });
     env = {
@@ -102,7 +100,6 @@ describe('the cost of a feed (long)', function () {
     await node?.stop();
     await database?.[Symbol.asyncDispose]();
     await server?.stop();
-    if (folder !== undefined) rmSync(folder, { recursive: true, force: true });
     console.log(`\nOne node and PostgreSQL with the mark, on Node ${process.versions.node}`);
     console.log(markdownTable(HEADINGS, rows));
   });

@@ -1,5 +1,3 @@
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { freeServePort, SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.ts';
@@ -13,6 +11,7 @@ import { LANGUAGES } from './languages.ts';
 import { prepare } from './languages/language.ts';
 import { Device } from './services/device.ts';
 import { RunningService } from './services/running-service.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const LIMIT_MS = 900_000;
 const STEP_LIMIT_MS = 60_000;
@@ -48,10 +47,9 @@ describe("an example without the mark and without the library's transaction (lon
         });
 
   async function start(running: RunningService): Promise<void> {
-    const [folder, port] = [mkdtempSync(join(tmpdir(), 'seqsvr-forgetful-')), await freeServePort()];
+    const [folder, port] = [temporaryFolder(), await freeServePort()];
     const node = new ServedNode(['serve', '--data', join(folder, 'data'), '--port', String(port)]);
     stops.push(
-      () => rmSync(folder, { recursive: true, force: true }),
       () => node.stop(),
       () => running.dispose(),
     );

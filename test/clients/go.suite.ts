@@ -1,5 +1,4 @@
-import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { cpSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.ts';
@@ -9,12 +8,12 @@ import { portOf } from '../harness/ports.ts';
 import { findProgram } from '../harness/processes/find-program.ts';
 import { type PostgresServer, startPostgresServer } from '../harness/processes/postgres.ts';
 import { run } from '../harness/processes/run.ts';
-import { makeScratch } from '../harness/scratch.ts';
 import { skip } from '../harness/skip.ts';
 import { violation } from '../harness/violation.ts';
 import { projectRoot } from '../harness/project-root.ts';
 import { QUICK_GO } from './languages/go.ts';
 import { FETCH_LIMIT_MS, HERE, LIBRARIES } from './languages/language.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const LIMIT_MS = 900_000;
 const LIBRARY = join(LIBRARIES, 'go');
@@ -44,7 +43,7 @@ describe('the Go library', function () {
     );
     const cluster = await startCluster('6s');
     // PostgreSQL may run under another account, which cannot enter the cluster's folder.
-    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-go-recipes-'));
+    const folder = temporaryFolder();
     let postgres: PostgresServer | undefined;
     try {
       postgres = await startPostgresServer(program, folder);
@@ -66,35 +65,34 @@ describe('the Go library', function () {
   });
 
   describe('with the race detector (long)', () => {
-    let copy: ReturnType<typeof makeScratch>;
+    let copy: string;
     let cluster: TestCluster | undefined;
 
     before(async function () {
-      copy = makeScratch('go-library');
-      cpSync(LIBRARY, copy.folder, { recursive: true });
-      cpSync(join(HERE, 'go/live_test.go'), join(copy.folder, 'live/live_test.go'));
-      await run(['go', 'mod', 'download'], { cwd: copy.folder, limitMs: FETCH_LIMIT_MS }).catch((error: unknown) =>
+      copy = temporaryFolder({ isInProject: true });
+      cpSync(LIBRARY, copy, { recursive: true });
+      cpSync(join(HERE, 'go/live_test.go'), join(copy, 'live/live_test.go'));
+      await run(['go', 'mod', 'download'], { cwd: copy, limitMs: FETCH_LIMIT_MS }).catch((error: unknown) =>
         skip(this, `the libraries of Go could not be fetched: ${messageOf(error)}`),
       );
     });
 
     after(async () => {
       await cluster?.dispose();
-      copy.dispose();
     });
 
-    it('passes its unit tests', () => run([...GO_TEST, '.'], { cwd: copy.folder, env: WITH_RACE }));
+    it('passes its unit tests', () => run([...GO_TEST, '.'], { cwd: copy, env: WITH_RACE }));
 
     it("runs the README's fixture", async () => {
       const [fixture] = /^node := exec[^`]+/m.exec(readFileSync(join(projectRoot, 'clients/go/README.md'), 'utf8'))!;
       writeFileSync(
-        join(copy.folder, 'readme_test.go'),
+        join(copy, 'readme_test.go'),
         `package seqsvr_test
         import ("encoding/json"; "errors"; "os/exec"; "testing"; "${GO_REDIS}"; "seqsvr")
         func TestReadme(t *testing.T) { ${fixture} is(t, errorOf(client.Next(t.Context(), inbox)), nil) }`,
       );
       const PATH = `${join(projectRoot, 'bin')}:${process.env['PATH']}`;
-      await run([...GO_TEST, '-run', 'Readme', '.'], { cwd: copy.folder, env: { ...WITH_RACE, PATH } });
+      await run([...GO_TEST, '-run', 'Readme', '.'], { cwd: copy, env: { ...WITH_RACE, PATH } });
     });
 
     it('passes its tests against a cluster', async () => {
@@ -103,7 +101,7 @@ describe('the Go library', function () {
         SEQSVR_URL: `redis://${cluster.addressOf('gateway-1', 'redisListen')}`,
         OWNER_PID: String(cluster.pidOf('alloc-1')),
       };
-      await run([...GO_TEST, './live'], { cwd: copy.folder, env: { ...WITH_RACE, ...nodes } });
+      await run([...GO_TEST, './live'], { cwd: copy, env: { ...WITH_RACE, ...nodes } });
     });
   });
 });

@@ -1,5 +1,4 @@
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.ts';
@@ -12,6 +11,7 @@ import { skip } from '../harness/skip.ts';
 import { violation } from '../harness/violation.ts';
 import { projectRoot } from '../harness/project-root.ts';
 import { java, javaCommand } from './languages/java.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const LIMIT_MS = 900_000;
 const RIGHT_WRITES = ['plain', 'transaction', 'Spring write', 'Spring settle'];
@@ -30,7 +30,7 @@ describe("the Java library's recipes on PostgreSQL", function () {
     const why = await language.fetch().then(() => undefined, messageOf);
     if (why !== undefined) skip(this, `the libraries of Java could not be fetched: ${why}`);
     await language.build?.();
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-java-recipes-'));
+    folder = temporaryFolder();
     postgres = await startPostgresServer(program, folder);
     cluster = await TestCluster.start({ stores: 1, allocs: 1, extraPorts: ['redisListen'] });
     const source = join(folder, 'Readme.java');
@@ -43,7 +43,6 @@ describe("the Java library's recipes on PostgreSQL", function () {
 
   after(async () => {
     await Promise.all([cluster?.dispose(), postgres?.stop()]);
-    if (folder !== undefined) rmSync(folder, { recursive: true, force: true });
   });
 
   it('settle both writes of the first example', () => {

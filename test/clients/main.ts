@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import Mocha from 'mocha';
 import { messageOf } from '../../src/base/errors.ts';
-import '../harness/environment.ts';
+import '../harness/compile-cache.ts';
 import Reporter from '../harness/reporter.ts';
 import '../harness/built-package.ts';
 

@@ -7,11 +7,11 @@ import { Database } from '../harness/processes/mark-database.ts';
 import { type Command, run } from '../harness/processes/run.ts';
 import { type SqlServer, startSqlServer } from '../harness/processes/sql-server.ts';
 import { projectRoot } from '../harness/project-root.ts';
-import { makeScratch } from '../harness/scratch.ts';
 import { skip } from '../harness/skip.ts';
 import { violation } from '../harness/violation.ts';
 import { HERE } from './languages/language.ts';
 import { buildMigrations, python } from './languages/python.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const LIMIT_MS = 900_000;
 const COPIED = ['docs/mark.md', 'examples/fence/mark-mysql.json', 'examples/fence/mark-postgresql.json'];
@@ -24,7 +24,7 @@ const PROJECTS = [
 describe("the recipes of the mark's page (long)", function () {
   this.timeout(LIMIT_MS);
   let cluster: TestCluster;
-  let project: ReturnType<typeof makeScratch>;
+  let project: string;
   let command: Command;
 
   before(async function () {
@@ -34,15 +34,14 @@ describe("the recipes of the mark's page (long)", function () {
       .then(buildMigrations)
       .catch((error: unknown) => skip(this, messageOf(error)));
     await language.build?.();
-    project = makeScratch('migrations');
-    cpSync(join(HERE, 'python/migrations'), project.folder, { recursive: true });
-    for (const file of COPIED) cpSync(join(projectRoot, file), join(project.folder, basename(file)));
+    project = temporaryFolder({ isInProject: true });
+    cpSync(join(HERE, 'python/migrations'), project, { recursive: true });
+    for (const file of COPIED) cpSync(join(projectRoot, file), join(project, basename(file)));
     cluster = await TestCluster.start({ stores: 1, allocs: 1, extraPorts: ['redisListen'] });
   });
 
   after(async () => {
     await cluster?.dispose();
-    project?.dispose();
   });
 
   const envOf = ({ address }: Database) => ({
@@ -66,7 +65,7 @@ describe("the recipes of the mark's page (long)", function () {
           await using database = await Database.create(server);
           await database.createTable();
           await database.install().then(() => database.protect());
-          const printed = await run([...command, 'autogenerate.py'], { cwd: project.folder, env: envOf(database) });
+          const printed = await run([...command, 'autogenerate.py'], { cwd: project, env: envOf(database) });
           expect(printed.trim().split('\n')).to.deep.equal([
             'messages seqsvr_mark_tables seqsvr_mark_writers_inboxes seqsvr_marks_inboxes',
             'messages',
@@ -81,7 +80,7 @@ describe("the recipes of the mark's page (long)", function () {
             ...envOf(database),
             ...(tool === 'Django' && { DJANGO_SETTINGS_MODULE: 'settings' }),
           };
-          const runPython = (...args: string[]) => run([...command, ...args], { cwd: project.folder, env });
+          const runPython = (...args: string[]) => run([...command, ...args], { cwd: project, env });
           const lines = (await runPython(`with_${tool.toLowerCase()}.py`)).split('\n');
           expect(lines, violation('the device missed the backfill')).to.include('languages: en en en');
           expect(lines).to.include('retryable: True False');

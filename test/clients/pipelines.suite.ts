@@ -6,11 +6,11 @@ import type { Command } from '../harness/processes/run.ts';
 import { projectRoot } from '../harness/project-root.ts';
 import { BEFORE_PIPELINES, buildGoProgram, buildPythonProgram } from '../harness/releases/library-programs.ts';
 import { releasedProgram, RELEASES, sourceOf } from '../harness/releases/released.ts';
-import { makeScratch } from '../harness/scratch.ts';
 import { skip } from '../harness/skip.ts';
 import { scaled } from '../harness/slowdown.ts';
 import { until } from '../harness/until.ts';
 import { violation } from '../harness/violation.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const LIMIT_MS = 600_000;
 /** Outlasts an outage, and the write timeout after it. */
@@ -60,10 +60,9 @@ interface Report {
  */
 describe(`256 callers that share pipelines, beside the library of ${BEFORE_PIPELINES} (long)`, function () {
   this.timeout(LIMIT_MS).slow(LIMIT_MS);
-  let scratch: ReturnType<typeof makeScratch>;
+  let scratch: string;
 
-  before(() => void (scratch = makeScratch('pipelines')));
-  after(() => scratch.dispose());
+  before(() => void (scratch = temporaryFolder({ isInProject: true })));
 
   for (const [name, build] of Object.entries({ Go: buildGoProgram, asyncio: buildPythonProgram }))
     for (const { layout, mayLeaveGaps, cause, ...fault } of FAULTS)
@@ -72,7 +71,7 @@ describe(`256 callers that share pipelines, beside the library of ${BEFORE_PIPEL
         const released = (await releasedProgram(sourceOf(release))) ?? skip(this, 'this clone has no history');
         const commands = [];
         for (const checkout of [projectRoot, released.root])
-          commands.push(await build('traffic', { checkout, folder: scratch.folder }));
+          commands.push(await build('traffic', { checkout, folder: scratch }));
         const [own, earlier] = await runThrough(await TestCluster.start({ ...layout, storeConfig }), commands, cause);
         console.log(`      failed calls: ${own!.FailedCount}, and ${earlier!.FailedCount} with ${BEFORE_PIPELINES}`);
         for (const { Stored, Written, Received, Taken } of own!.Inboxes) {

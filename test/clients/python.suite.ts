@@ -1,5 +1,4 @@
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { messageOf } from '../../src/base/errors.ts';
 import { TestCluster } from '../harness/cluster/cluster.ts';
@@ -13,6 +12,7 @@ import { violation } from '../harness/violation.ts';
 import { Database } from './applications/database.ts';
 import { HERE, installOnce, LIBRARIES, WORK } from './languages/language.ts';
 import { buildRecipeTests, python } from './languages/python.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const LIMIT_MS = 900_000;
 const SOURCE = join(LIBRARIES, 'python');
@@ -39,8 +39,7 @@ describe('the Python library', function () {
     const why = await language.fetch().then(() => undefined, messageOf);
     if (why !== undefined) skip(this, `the libraries of Python could not be fetched: ${why}`);
     const [command] = await Promise.all([buildRecipeTests(), language.build?.()]);
-    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-python-'));
-    stops.push(() => rmSync(folder, { recursive: true, force: true }));
+    const folder = temporaryFolder();
     const postgres = await startPostgresServer(program, folder);
     stops.push(() => postgres.stop());
     const database = await Database.create(postgres, 'readme');
@@ -70,10 +69,10 @@ describe('the Python library', function () {
 /** Runs a test with the README's fixture, which starts `seqsvr serve`. */
 async function runReadmeFixture(interpreter: string): Promise<void> {
   const [fixture] = /^import json\n[^`]+/m.exec(readFileSync(join(projectRoot, 'clients/python/README.md'), 'utf8'))!;
-  const cwd = mkdtempSync(join(tmpdir(), 'seqsvr-python-'));
+  const cwd = temporaryFolder();
   writeFileSync(join(cwd, 'test_it.py'), `${fixture}\ndef test_next(seq_client): assert seq_client.next("a") == 1\n`);
   const env = { PYTHONPATH: SOURCE, PATH: `${join(projectRoot, 'bin')}:${process.env['PATH']}` };
-  await run([interpreter, '-B', '-m', 'pytest'], { cwd, env }).finally(() => rmSync(cwd, { recursive: true }));
+  await run([interpreter, '-B', '-m', 'pytest'], { cwd, env });
 }
 
 /** Returns the interpreter of a virtual environment with the pinned packages. */

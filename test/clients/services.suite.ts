@@ -1,5 +1,3 @@
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { Browser } from 'playwright-core';
 import { freeServePort, SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.ts';
@@ -15,6 +13,7 @@ import { LANGUAGES } from './languages.ts';
 import { prepare, type Service } from './languages/language.ts';
 import { RunningService } from './services/running-service.ts';
 import { scenariosFor } from './services/scenarios.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const LIMIT_MS = 900_000;
 const START_LIMIT_MS = 60_000;
@@ -36,7 +35,7 @@ for (const language of LANGUAGES)
           await service.build?.();
           if (service.stream === 'websocket') await fetchWebsocketClient();
           server = (await startSqlServer(product)) ?? skip(this, `${product} is not installed`);
-          [folder, port] = [mkdtempSync(join(tmpdir(), 'seqsvr-service-')), await freeServePort()];
+          [folder, port] = [temporaryFolder(), await freeServePort()];
           await startSeqsvr();
           const redisPort = String(port + SERVE_OFFSETS.redis);
           const addresses = { SEQSVR_URL: `redis://127.0.0.1:${redisPort}`, SEQSVR_ENDPOINTS: `127.0.0.1:${port}` };
@@ -56,7 +55,6 @@ for (const language of LANGUAGES)
           await running?.dispose();
           await node?.stop();
           await server?.stop();
-          if (folder !== undefined) rmSync(folder, { recursive: true, force: true });
         });
 
         for (const [title, run] of Object.entries(scenariosFor({ hasStream: service.stream !== undefined, isPooled })))

@@ -1,6 +1,3 @@
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
 import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.ts';
 import { stableAfterMsOf } from '../../src/model/stable.ts';
@@ -14,6 +11,7 @@ import { Program } from '../harness/processes/program.ts';
 import type { Delivery, Scenarios } from './stacks/driver.ts';
 import { findMongod, startMongod } from './stacks/mongod.ts';
 import { buildRecipes, commandOf, fetchStacks, type StackName, STACKS } from './stacks/recipes.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const LIMIT_MS = 900_000;
 const WRITE_TIMEOUT_MS = 4_000;
@@ -32,13 +30,12 @@ describe('the transaction recipes for Node (long)', function () {
     await fetchStacks().catch((error: unknown) => skip(this, messageOf(error)));
     await buildRecipes();
     cluster = await TestCluster.start({ stores: 1, allocs: 1, storeConfig: { writeTimeout: `${WRITE_TIMEOUT_MS}ms` } });
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-stacks-'));
+    folder = temporaryFolder();
     postgres = await startPostgresServer(program, folder);
   });
 
   after(async () => {
     await Promise.all([postgres?.stop(), cluster?.dispose()]);
-    if (folder !== undefined) rmSync(folder, { recursive: true, force: true });
   });
 
   for (const stack of STACKS) {

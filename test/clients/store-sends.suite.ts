@@ -1,7 +1,5 @@
 import { randomInt, randomUUID } from 'node:crypto';
 import { setMaxListeners } from 'node:events';
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { messageOf } from '../../src/base/errors.ts';
 import type { SeqClient } from '../../src/client/client.ts';
@@ -15,6 +13,7 @@ import { findMongod } from './stacks/mongod.ts';
 import { buildStoreRecipes, importRecipe } from './stores/recipes.ts';
 import { cassandraWays, mongoDbWays, type Way } from './stores/send-ways.ts';
 import { fetchCassandra, StoreServers } from './stores/servers.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const LIMIT_MS = 900_000;
 const DELIVERY_LIMIT_MS = 60_000;
@@ -42,7 +41,7 @@ describe('whole sends in other stores (long)', function () {
   before(async function () {
     if (process.platform !== 'linux') skip(this, 'only Linux tells the CPU time of the stores');
     await buildStoreRecipes();
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-store-sends-'));
+    folder = temporaryFolder();
     const port = await freeServePort();
     node = new ServedNode(['serve', '--data', join(folder, 'seqsvr'), '--port', String(port)]);
     ({ client } = await importRecipe('seq', { SEQSVR_ENDPOINTS: `127.0.0.1:${port}` }));
@@ -55,7 +54,6 @@ describe('whole sends in other stores (long)', function () {
   after(async () => {
     await client?.close();
     await node?.stop();
-    if (folder !== undefined) rmSync(folder, { recursive: true, force: true });
     console.log(
       `\nSends a second (the store's CPU time for a send, in µs), ` +
         `medians of ${ROUND_COUNT} rounds, on Node ${process.versions.node}`,

@@ -1,6 +1,4 @@
 import { randomUUID } from 'node:crypto';
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.ts';
@@ -19,6 +17,7 @@ import { findMongod } from './stacks/mongod.ts';
 import { buildStoreRecipes, importRecipe, loadDriver } from './stores/recipes.ts';
 import { fetchCassandra, StoreServers } from './stores/servers.ts';
 import { type Inboxes, type Row, type Store, Traffic } from './stores/traffic.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const LIMIT_MS = 900_000;
 const START_LIMIT_MS = 60_000;
@@ -39,7 +38,7 @@ describe('the recipes of docs/stores.md (long)', function () {
   before(async function () {
     if (process.platform !== 'linux') skip(this, 'the stores need several loopback addresses');
     await buildStoreRecipes();
-    [folder, port] = [mkdtempSync(join(tmpdir(), 'seqsvr-stores-')), await freeServePort()];
+    [folder, port] = [temporaryFolder(), await freeServePort()];
     ({ client } = await importRecipe('seq', { SEQSVR_ENDPOINTS: `127.0.0.1:${port}` }));
     await startSeqsvr();
   });
@@ -47,7 +46,6 @@ describe('the recipes of docs/stores.md (long)', function () {
   after(async () => {
     await client?.close();
     await node?.stop();
-    if (folder !== undefined) rmSync(folder, { recursive: true, force: true });
   });
 
   describe('on Cassandra', () => {

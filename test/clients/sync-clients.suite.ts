@@ -1,6 +1,4 @@
 import { randomUUID } from 'node:crypto';
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.ts';
@@ -14,6 +12,7 @@ import { pause, until } from '../harness/until.ts';
 import { violation } from '../harness/violation.ts';
 import { type Backend, bodiesOf, type Device, openRxDb, openWatermelonDb } from './sync-clients/devices.ts';
 import { fetchSyncClients, importRecipes, SCHEMA } from './sync-clients/recipes.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const LIMIT_MS = 300_000;
 const WAIT_LIMIT_MS = 90_000;
@@ -43,7 +42,7 @@ describe('the recipes of docs/sync-clients.md (long)', function () {
   before(async function () {
     const program = findProgram('postgres') ?? skip(this, 'PostgreSQL is not installed');
     await fetchSyncClients().catch((error) => skip(this, `the clients could not be fetched: ${messageOf(error)}`));
-    [folder, port] = [mkdtempSync(join(tmpdir(), 'seqsvr-sync-clients-')), await freeServePort()];
+    [folder, port] = [temporaryFolder(), await freeServePort()];
     postgres = await startPostgresServer(program, folder);
     const databaseUrl = `postgres://${postgres.user}@127.0.0.1:${postgres.port}/postgres`;
     recipes = await importRecipes({ endpoint: `127.0.0.1:${port}`, databaseUrl });
@@ -64,7 +63,6 @@ describe('the recipes of docs/sync-clients.md (long)', function () {
   after(async () => {
     await Promise.all([recipes?.db.client.close(), recipes?.db.primary.end()]);
     await Promise.all([node?.stop(), postgres?.stop()]);
-    if (folder !== undefined) rmSync(folder, { recursive: true, force: true });
   });
 
   for (const [name, recipe, openDevice] of [

@@ -1,5 +1,3 @@
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import * as currentClient from '../../src/client/client.ts';
@@ -15,6 +13,7 @@ import {
   releasedOrSkip,
 } from '../harness/releases/released.ts';
 import { expectSeq } from '../harness/expect-seq.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const UIDS = [0n, 42n, 4_294_967_295n];
 const CALLS = 20;
@@ -26,11 +25,7 @@ describeEachRelease('the data folder of the dev cluster', function (release) {
 
   before(async function () {
     released = await releasedOrSkip(this, release);
-    parent = mkdtempSync(join(tmpdir(), 'seqsvr-compat-dev-'));
-  });
-
-  after(() => {
-    if (parent !== undefined) rmSync(parent, { recursive: true, force: true, maxRetries: 5 });
+    parent = temporaryFolder();
   });
 
   it('opens in this version, and no counter jumps', async function () {

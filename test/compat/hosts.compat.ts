@@ -1,5 +1,4 @@
-import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { cpSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { PROGRAM } from '../harness/cluster/node-process.ts';
@@ -19,6 +18,7 @@ import {
 } from '../harness/releases/released.ts';
 import { eventually } from '../harness/until.ts';
 import { violation } from '../harness/violation.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 /** How far the admin ports of a bundle lie above the port of `serve`. Its other ports are the same. */
 const ADMIN_OFFSETS = [101, 121];
@@ -40,14 +40,13 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
     released = await releasedOrSkip(this, release);
   });
   beforeEach(async () => {
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-compat-hosts-'));
+    folder = temporaryFolder();
     port = await freeBasePort([...Object.values(SERVE_OFFSETS), ...ADMIN_OFFSETS]);
     lastSeq = 0n;
   });
   afterEach(async () => {
     await Promise.all([...running.values()].map((node) => node.stop('SIGKILL')));
     running.clear();
-    rmSync(folder, { recursive: true });
   });
 
   it('opens a serve directory after a clean stop, and no counter jumps', async () => {

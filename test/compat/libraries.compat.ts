@@ -1,7 +1,5 @@
 import { once } from 'node:events';
-import { mkdtempSync, rmSync } from 'node:fs';
 import { type AddressInfo, createServer } from 'node:net';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.ts';
@@ -15,6 +13,7 @@ import { describePreviousRelease, type Release, type Released, releasedOrSkip } 
 import { scaled } from '../harness/slowdown.ts';
 import { pause } from '../harness/until.ts';
 import { LANGUAGES } from './programs/languages.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 /** Two builds with their downloads, and the runs. */
 const CASE_LIMIT_MS = 1_200_000;
@@ -35,7 +34,7 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
 
   before(async function () {
     released = await releasedOrSkip(this, release);
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-libraries-'));
+    folder = temporaryFolder();
     await once(brokenPort.listen(0, '127.0.0.1'), 'listening');
     const start = (program: string) =>
       TestCluster.start({ stores: 1, allocs: 1, extraPorts: ['redisListen'], program });
@@ -45,7 +44,6 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
   after(async () => {
     brokenPort.close();
     await Promise.all([oldServer?.dispose(), newServer?.dispose()]);
-    if (folder !== undefined) rmSync(folder, { recursive: true });
   });
 
   for (const { name, tool, startMs = 0, build } of LANGUAGES) {

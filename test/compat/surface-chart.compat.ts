@@ -1,5 +1,4 @@
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { parse, parseAllDocuments } from 'yaml';
@@ -8,6 +7,7 @@ import { need, run } from '../harness/processes/tools.ts';
 import { projectRoot } from '../harness/project-root.ts';
 import { describePreviousRelease, type Release, releasedOrSkip } from '../harness/releases/released.ts';
 import { BASE, CHANGES, type Values } from './surface/chart-values.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const CHART = join('deploy', 'helm', 'seqsvr');
 /** The checksum of the config files changes with every key that a later release adds. */
@@ -27,11 +27,8 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
 
   before(async function () {
     ({ root } = await releasedOrSkip(this, release));
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-surface-'));
+    folder = temporaryFolder();
     writeFileSync(join(folder, 'base.json'), JSON.stringify(BASE));
-  });
-  after(() => {
-    if (folder !== undefined) rmSync(folder, { recursive: true });
   });
 
   it('still has every released value, with the same default', function () {

@@ -1,15 +1,5 @@
 import { execFile, spawnSync } from 'node:child_process';
-import {
-  existsSync,
-  mkdirSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  symlinkSync,
-  writeFileSync,
-} from 'node:fs';
-import { tmpdir } from 'node:os';
+import { existsSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { promisify } from 'node:util';
@@ -21,6 +11,7 @@ import { Seqctl } from '../harness/releases/seqctl.ts';
 import { expectOnlyIntended, withUpgradeSteps } from './breaks.ts';
 import { installClientPackage, manifestOf } from './surface/client-package.ts';
 import { type Edit, entriesOf, exportedTypes, writeTypings } from './surface/typings.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const run = promisify(execFile);
 
@@ -110,7 +101,7 @@ describePreviousRelease('a program for the released client', function (release) 
 
   before(async function () {
     released = await releasedOrSkip(this, release);
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-surface-'));
+    folder = temporaryFolder();
     writeFileSync(join(folder, 'package.json'), JSON.stringify({ type: 'module' }));
     mkdirSync(join(folder, 'node_modules'));
     symlinkSync(join(projectRoot, 'node_modules', '@types'), join(folder, 'node_modules', '@types'));
@@ -121,9 +112,6 @@ describePreviousRelease('a program for the released client', function (release) 
       compare('light', { before: packageIn('released'), now: packageIn('today') }),
     ];
     complaints = compile([...installed.flat(), ...checks]);
-  });
-  after(() => {
-    if (folder !== undefined) rmSync(folder, { recursive: true });
   });
 
   const packageIn = (project: string): string => join(folder, project, 'node_modules', 'seqsvr-client');

@@ -1,8 +1,7 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { writeFileSync } from 'node:fs';
 import { type AddressInfo, createServer } from 'node:net';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { projectRoot } from '../harness/project-root.ts';
@@ -16,6 +15,7 @@ import { type HelpPage, lostSince, readHelp } from './surface/help-page.ts';
 import { lostFields } from './surface/shapes.ts';
 import { runTranscript } from './surface/transcript.ts';
 import { loadVersion, type Version } from '../harness/releases/version.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 /** A busy machine takes its time with a cluster of five processes. */
 const TRANSCRIPT_LIMIT_MS = 300_000;
@@ -71,7 +71,7 @@ describePreviousRelease('a script for the released commands', function (release)
   });
 
   it('gets the same exit codes from a node that cannot start', async function () {
-    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-surface-'));
+    const folder = temporaryFolder();
     const taken = createServer().listen(0, '127.0.0.1');
     await once(taken, 'listening');
     try {
@@ -93,12 +93,11 @@ describePreviousRelease('a script for the released commands', function (release)
       figure(this, `${Object.keys(files).length} cases`);
     } finally {
       taken.close();
-      rmSync(folder, { recursive: true });
     }
   });
 
   it('gets a serving node from `serve` on an empty directory', async () => {
-    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-surface-'));
+    const folder = temporaryFolder();
     const node = new ServedNode(['serve', '--data', folder, '--port', `${await freeServePort()}`], {
       staysEmpty: true,
     });
@@ -111,21 +110,16 @@ describePreviousRelease('a script for the released commands', function (release)
       expectOnlyIntended('start', event === 'processReady' ? [] : [`serve logs ${event}`]);
     } finally {
       await node.stop('SIGKILL');
-      rmSync(folder, { recursive: true });
     }
   });
 
   it('gets the same exit codes and JSON from a live cluster', function () {
     this.timeout(TRANSCRIPT_LIMIT_MS);
-    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-surface-'));
-    try {
-      const { passedCount, failures } = runTranscript(released.root, folder);
-      figure(this, `${passedCount} command lines`);
-      expectOnlyIntended('transcript', failures);
-      expect(passedCount).to.be.greaterThan(120);
-    } finally {
-      rmSync(folder, { recursive: true });
-    }
+    const folder = temporaryFolder();
+    const { passedCount, failures } = runTranscript(released.root, folder);
+    figure(this, `${passedCount} command lines`);
+    expectOnlyIntended('transcript', failures);
+    expect(passedCount).to.be.greaterThan(120);
   });
 });
 

@@ -1,5 +1,4 @@
-import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect } from 'chai';
 import { stringify } from 'yaml';
@@ -15,6 +14,7 @@ import {
   withDoubtfulValues,
 } from './surface/config-files.ts';
 import { loadVersion, type Version } from '../harness/releases/version.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const PEERS = 'a=10.0.0.1:7071,b=10.0.0.2:7071,c=10.0.0.3:7071';
 
@@ -29,10 +29,7 @@ describePreviousRelease('a config file of the released program', function (relea
     released = await releasedOrSkip(this, release);
     old = await loadVersion(released.root);
     today = await loadVersion(projectRoot);
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-surface-'));
-  });
-  after(() => {
-    if (folder !== undefined) rmSync(folder, { recursive: true });
+    folder = temporaryFolder();
   });
 
   /**

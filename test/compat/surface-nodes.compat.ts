@@ -1,6 +1,5 @@
 import { spawnSync } from 'node:child_process';
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { SeqClient } from '../../src/client/client.ts';
@@ -18,6 +17,7 @@ import { addressOf, ask, type Cluster, type Port, type Ports, startCluster } fro
 import { defineGatewayCases } from './surface/gateway-cases.ts';
 import { connectRedis } from './surface/redis-commands.ts';
 import { type Description, requestsOf } from './surface/http-requests.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 /** A busy machine takes its time with ten processes. */
 const START_LIMIT_MS = 120_000;
@@ -44,7 +44,7 @@ describePreviousRelease('the monitoring and protocol interfaces of the released 
   before(async function () {
     released = await releasedOrSkip(this, release);
     this.timeout(START_LIMIT_MS);
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-surface-'));
+    folder = temporaryFolder();
     const seqctl = await Seqctl.of(released.root);
     const start = async (name: string, [program, gatewayProgram]: readonly [string, string]): Promise<Cluster> => {
       const cluster = await startCluster(join(folder, name), { seqctl, program, gatewayProgram });
@@ -60,7 +60,6 @@ describePreviousRelease('the monitoring and protocol interfaces of the released 
   });
   after(async () => {
     await Promise.all(clusters.map(({ stop }) => stop()));
-    if (folder !== undefined) rmSync(folder, { recursive: true });
   });
 
   /** Calls of every kind, so that whatever is counted only once it happens is on the pages. */

@@ -1,6 +1,5 @@
 import { createHash } from 'node:crypto';
-import { mkdtempSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { readdirSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import type { Browser, BrowserContextOptions, Page } from 'playwright-core';
@@ -25,6 +24,7 @@ import { type DevCluster, startDevCluster } from '../harness/cluster/dev-cluster
 import { skip } from '../harness/skip.ts';
 import { creating } from '../harness/fixtures/creating.ts';
 import '../harness/built-package.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const MARKUP = '<img src=x><b>bold</b>';
 const fail = (error: unknown): never => expect.fail(String(error));
@@ -292,7 +292,7 @@ describe('the console in a browser', function () {
 
 /** Runs one store, one AllocSvr and one gateway in this process. */
 async function startSecureCluster() {
-  const folder = mkdtempSync(join(tmpdir(), 'seqsvr-console-'));
+  const folder = temporaryFolder();
   const save = (text: string): string => {
     const path = join(folder, random.id128());
     writeFileSync(path, text, { mode: 0o600 });
@@ -360,7 +360,6 @@ async function startSecureCluster() {
   const stopGateway = () => running.shift()?.stop();
   const stop = async (): Promise<void> => {
     for (const node of running) await node.stop();
-    rmSync(folder, { recursive: true });
   };
   return {
     storeOrigin: `https://${storeAdmin}`,

@@ -1,15 +1,14 @@
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { run, type Said } from '../harness/processes/tools.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 describe('the pre-stop hook of a store (hand-over.mjs)', () => {
   let folder: string;
   beforeEach(() => {
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-hand-over-'));
+    folder = temporaryFolder();
   });
-  afterEach(() => rmSync(folder, { recursive: true }));
 
   /**
    * Runs the hook of a store with this name against a seqctl that writes down what it is asked, and says that store-1

@@ -1,5 +1,4 @@
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { expect } from 'chai';
 import { projectRoot } from '../harness/project-root.ts';
@@ -7,6 +6,7 @@ import { clusterIn, discordIn } from './configs.ts';
 import { checkCertificates, describeDeployment } from './k8s-rules.ts';
 import { makeSecrets, parseManifests, render } from './manifests.ts';
 import { need, run } from '../harness/processes/tools.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 /** Renders an overlay whose user has set the id that `prod` asks for. */
 function renderWithId(folder: string) {
@@ -48,36 +48,32 @@ describe('the kustomize files', () => {
 
   it('keep the immutable fields of running deployments, and their rolling update', function () {
     need(this, 'kubectl');
-    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-overlay-'));
-    try {
-      const patch = {
-        apiVersion: 'apps/v1',
-        kind: 'StatefulSet',
-        metadata: { name: 'store', namespace: 'seqsvr' },
-        spec: { minReadySeconds: 1 },
-      };
-      const resources = [relative(folder, join(projectRoot, 'deploy/k8s/base'))];
-      writeFileSync(
-        join(folder, 'kustomization.yaml'),
-        JSON.stringify({ resources, patches: [{ patch: JSON.stringify(patch) }] }),
-      );
-      const { sets } = render(folder);
-      for (const [name, storage] of Object.entries({ store: '8Gi', alloc: '1Gi' })) {
-        expect(sets.find(({ metadata }) => metadata.name === name)?.spec).to.deep.include({
-          serviceName: name,
-          podManagementPolicy: 'Parallel',
-          selector: { matchLabels: { 'app.kubernetes.io/name': 'seqsvr', 'app.kubernetes.io/component': name } },
-          volumeClaimTemplates: [
-            {
-              metadata: { name: 'data' },
-              spec: { accessModes: ['ReadWriteOnce'], resources: { requests: { storage } } },
-            },
-          ],
-          updateStrategy: { type: 'RollingUpdate', rollingUpdate: { partition: 0 } },
-        });
-      }
-    } finally {
-      rmSync(folder, { recursive: true });
+    const folder = temporaryFolder();
+    const patch = {
+      apiVersion: 'apps/v1',
+      kind: 'StatefulSet',
+      metadata: { name: 'store', namespace: 'seqsvr' },
+      spec: { minReadySeconds: 1 },
+    };
+    const resources = [relative(folder, join(projectRoot, 'deploy/k8s/base'))];
+    writeFileSync(
+      join(folder, 'kustomization.yaml'),
+      JSON.stringify({ resources, patches: [{ patch: JSON.stringify(patch) }] }),
+    );
+    const { sets } = render(folder);
+    for (const [name, storage] of Object.entries({ store: '8Gi', alloc: '1Gi' })) {
+      expect(sets.find(({ metadata }) => metadata.name === name)?.spec).to.deep.include({
+        serviceName: name,
+        podManagementPolicy: 'Parallel',
+        selector: { matchLabels: { 'app.kubernetes.io/name': 'seqsvr', 'app.kubernetes.io/component': name } },
+        volumeClaimTemplates: [
+          {
+            metadata: { name: 'data' },
+            spec: { accessModes: ['ReadWriteOnce'], resources: { requests: { storage } } },
+          },
+        ],
+        updateStrategy: { type: 'RollingUpdate', rollingUpdate: { partition: 0 } },
+      });
     }
   });
 

@@ -1,5 +1,4 @@
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parseAllDocuments } from 'yaml';
 import { z } from 'zod';
@@ -9,6 +8,7 @@ import { projectRoot } from '../harness/project-root.ts';
 import type { Cluster } from './configs.ts';
 import { run } from '../harness/processes/tools.ts';
 import '../harness/built-package.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const labels = z.record(z.string(), z.string());
 const probe = z.object({
@@ -239,22 +239,18 @@ export function isAllowed(
 
 /** Runs secrets.sh with these variables. Needs kubectl. */
 export function makeSecrets(variables: Readonly<Record<string, string>>): Secrets {
-  const folder = mkdtempSync(join(tmpdir(), 'seqsvr-secrets-'));
-  try {
-    const SEQCTL = `${process.execPath} ${join(projectRoot, 'dist/src/cli/main.js')}`;
-    const { code, text } = run('deploy/k8s/overlays/tls/secrets.sh', [folder], { ...variables, SEQCTL });
-    if (code !== 0) throw new Error(`secrets.sh: ${text}`);
-    const secrets = parseManifests(readFileSync(text.replace('kubectl apply -f ', '').trim(), 'utf8')).of(
-      'Secret',
-      configMap,
-    );
-    const decode = ([name, value]: [string, string]) => [name, Buffer.from(value, 'base64').toString()] as const;
-    return new Map(
-      secrets.map(({ metadata, data }) => [metadata.name, Object.fromEntries(Object.entries(data).map(decode))]),
-    );
-  } finally {
-    rmSync(folder, { recursive: true });
-  }
+  const folder = temporaryFolder();
+  const SEQCTL = `${process.execPath} ${join(projectRoot, 'dist/src/cli/main.js')}`;
+  const { code, text } = run('deploy/k8s/overlays/tls/secrets.sh', [folder], { ...variables, SEQCTL });
+  if (code !== 0) throw new Error(`secrets.sh: ${text}`);
+  const secrets = parseManifests(readFileSync(text.replace('kubectl apply -f ', '').trim(), 'utf8')).of(
+    'Secret',
+    configMap,
+  );
+  const decode = ([name, value]: [string, string]) => [name, Buffer.from(value, 'base64').toString()] as const;
+  return new Map(
+    secrets.map(({ metadata, data }) => [metadata.name, Object.fromEntries(Object.entries(data).map(decode))]),
+  );
 }
 
 /** Checks the mounted files of a TLS setup as `seqctl check tls` does. Returns its findings without the days left. */

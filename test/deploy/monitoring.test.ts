@@ -1,5 +1,4 @@
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { stringify } from 'yaml';
@@ -15,6 +14,7 @@ import {
   shownMetrics,
 } from '../harness/interfaces/monitoring.ts';
 import { need, run } from '../harness/processes/tools.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 /** What Prometheus itself adds for each target. */
 const OF_PROMETHEUS = ['up'];
@@ -88,21 +88,17 @@ describe('the shipped Prometheus and Grafana configuration', function () {
 
   it('has a dashboard whose expressions Prometheus can parse', function () {
     need(this, 'promtool');
-    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-rules-'));
-    try {
-      const file = join(folder, 'panels.yml');
-      const rules = panelExpressions().map(({ title, expr }, at) => ({
-        record: `panel:${at}`,
-        expr,
-        labels: { title },
-      }));
-      writeFileSync(file, stringify({ groups: [{ name: 'panels', rules }] }));
-      const { code, text } = run('promtool', ['check', 'rules', file]);
-      expect(code, text).to.equal(0);
-      expect(rules.length).to.be.greaterThan(30);
-    } finally {
-      rmSync(folder, { recursive: true });
-    }
+    const folder = temporaryFolder();
+    const file = join(folder, 'panels.yml');
+    const rules = panelExpressions().map(({ title, expr }, at) => ({
+      record: `panel:${at}`,
+      expr,
+      labels: { title },
+    }));
+    writeFileSync(file, stringify({ groups: [{ name: 'panels', rules }] }));
+    const { code, text } = run('promtool', ['check', 'rules', file]);
+    expect(code, text).to.equal(0);
+    expect(rules.length).to.be.greaterThan(30);
   });
 
   it('uses only metrics that a node exports or a rule records', async () => {

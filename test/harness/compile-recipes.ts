@@ -5,20 +5,16 @@ import { expect } from 'chai';
 import type { Block } from './blocks.ts';
 import { runProgram } from './cluster/cluster.ts';
 import { projectRoot } from './project-root.ts';
-import { makeScratch } from './scratch.ts';
 import './built-package.ts';
+import { temporaryFolder } from './temporary-folder.ts';
 
 /** Joins blocks of the manual into one module, replaces its addresses, checks its types, and imports it. */
 export async function compileRecipes<Recipes>(
   blocks: readonly Block[],
   addresses: Record<string, string>,
 ): Promise<Recipes> {
-  const scratch = makeScratch('recipes');
-  try {
-    return (await import(await compileInto(scratch.folder, blocks, addresses))) as Recipes;
-  } finally {
-    scratch.dispose();
-  }
+  const scratch = temporaryFolder({ isInProject: true });
+  return (await import(await compileInto(scratch, blocks, addresses))) as Recipes;
 }
 
 /** Writes that module into a scratch folder, and returns its URL. */

@@ -1,5 +1,4 @@
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { messageOf } from '../../src/base/errors.ts';
 import type { SeededRandom } from '../harness/seeded-random.ts';
@@ -8,6 +7,7 @@ import { buildShim, FaultyDisk } from '../harness/processes/faulty-disk.ts';
 import { LoopbackWires, NamespaceWires, type Wires } from '../harness/network/wires.ts';
 import { clockEnv, offset } from '../harness/processes/faketime.ts';
 import { pause, until } from '../harness/until.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 /** The lease is shorter than the default, so that it expires quickly. The other timings keep their relation to it. */
 export const LEASE_MS = 2_000;
@@ -76,7 +76,7 @@ export class World {
 
   /** Resolves once the whole cluster serves. */
   static async start({ stores, allocs, combined = false, needs, inNamespaces }: WorldOptions): Promise<World> {
-    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-test-'));
+    const folder = temporaryFolder();
     const library = needs.has('shim') ? buildShim(folder) : undefined;
     const disks = new Map<string, FaultyDisk>();
     let pids = (): ReadonlyMap<number, string> => new Map();

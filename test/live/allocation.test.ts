@@ -1,5 +1,4 @@
-import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { systemClock } from '../../src/base/clock.ts';
@@ -16,6 +15,7 @@ import { pause, until } from '../harness/until.ts';
 import { CallLoad, CONTENDED } from '../harness/load/call-load.ts';
 import { markViolations } from '../harness/violation.ts';
 import { skip } from '../harness/skip.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const SECTIONS = 30;
 const UIDS_PER_SECTION = 100;
@@ -56,7 +56,7 @@ describe('allocation while a section owner is paused, partitioned or killed', fu
   before(async function () {
     const why = Network.whyNot();
     if (why !== undefined) skip(this, why);
-    clocks = mkdtempSync(join(tmpdir(), 'seqsvr-clocks-'));
+    clocks = temporaryFolder();
     network = Network.create(['stores', ...ALLOCS]);
     const geometry = { firstUid: 0, lastUid: SECTIONS * UIDS_PER_SECTION - 1, uidsPerSection: UIDS_PER_SECTION };
     const times = { lease: `${LEASE.leaseMs}ms`, election: '300ms', heartbeat: '60ms' };
@@ -96,7 +96,6 @@ describe('allocation while a section owner is paused, partitioned or killed', fu
     await workload?.close();
     await cluster?.dispose({ keep: hasFailed });
     network?.dispose();
-    if (clocks !== undefined) rmSync(clocks, { recursive: true });
   });
 
   // Checks rule 19.

@@ -1,7 +1,6 @@
 import { execFile } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { existsSync, readFileSync, rmSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { expect } from 'chai';
 import { isAlive, identityOf, type ProcessIdentity } from '../../src/cli/dev/pid-file.ts';
@@ -9,6 +8,7 @@ import { type DevCluster, startDevCluster } from '../harness/cluster/dev-cluster
 import { freeDevPort } from '../harness/ports.ts';
 import { untilTrue } from '../harness/until.ts';
 import { skip } from '../harness/skip.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 /** The compiled program: what users run, and what the supervisor gives to its children. */
 const MAIN = resolve('src/cli/main.ts');
@@ -21,7 +21,7 @@ describe('seqsvr dev', function () {
 
   before(async function () {
     if (!existsSync(MAIN)) skip(this, 'the program is not built');
-    data = mkdtempSync(join(tmpdir(), 'seqsvr-dev-'));
+    data = temporaryFolder();
     port = await freeDevPort();
   });
   after(async () => {

@@ -1,12 +1,12 @@
 import { spawnSync } from 'node:child_process';
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, statSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { mkdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { projectRoot } from '../harness/project-root.ts';
 import { SeededRandom } from '../harness/seeded-random.ts';
 import { skip } from '../harness/skip.ts';
 import { buildShim, FaultyDisk, whyNoShim } from '../harness/processes/faulty-disk.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 /** With this random source, a power loss keeps none of the unsynced data. */
 const KEEPS_NOTHING = Object.assign(new SeededRandom(1), { below: () => 0 });
@@ -25,7 +25,7 @@ describe('FaultyDisk', function () {
   });
 
   beforeEach(() => {
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-test-'));
+    folder = temporaryFolder();
     mkdirSync(join(folder, 'data'));
     disk = new FaultyDisk({ library: buildShim(folder), folder: join(folder, 'notes'), dataDir: join(folder, 'data') });
   });
@@ -33,7 +33,6 @@ describe('FaultyDisk', function () {
   afterEach(() => {
     if (folder === undefined) return;
     disk?.close();
-    rmSync(folder, { recursive: true });
   });
 
   it('losePower keeps synced data and discards the rest', () => {

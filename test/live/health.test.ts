@@ -1,11 +1,10 @@
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { type Ran, TestCluster } from '../harness/cluster/cluster.ts';
 import { skip } from '../harness/skip.ts';
 import { eventually, pause } from '../harness/until.ts';
 import { buildShim, FaultyDisk, whyNoShim } from '../harness/processes/faulty-disk.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const TEST_LIMIT_MS = 180_000;
 
@@ -30,7 +29,7 @@ describe('health and membership commands on a real cluster', function () {
   before(async function () {
     const why = whyNoShim();
     if (why !== undefined) skip(this, why);
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-test-'));
+    folder = temporaryFolder();
     const library = buildShim(folder);
     cluster = await TestCluster.start({
       allocs: 1,
@@ -45,7 +44,6 @@ describe('health and membership commands on a real cluster', function () {
   after(async () => {
     await cluster?.dispose();
     for (const disk of disks.values()) disk.close();
-    if (folder !== undefined) rmSync(folder, { recursive: true });
   });
 
   it('reports the hung disk of an idle follower in every command, until it recovers', async () => {

@@ -1,6 +1,5 @@
 import { execFile, spawn } from 'node:child_process';
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import { expect } from 'chai';
@@ -22,6 +21,7 @@ import { pause } from '../harness/until.ts';
 import { violation } from '../harness/violation.ts';
 import { skip } from '../harness/skip.ts';
 import { expectSeq } from '../harness/expect-seq.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 /** Importing a million keys takes minutes, so that size must be requested through SEQSVR_IMPORT_KEYS. */
 const KEYS = Number(process.env['SEQSVR_IMPORT_KEYS'] ?? 100_000);
@@ -254,7 +254,7 @@ describe('seqctl import into a real cluster', function () {
   it('imports a PostgreSQL segment table through --command and through a pipe', async function () {
     const [postgres, psql] = programs(this, 'postgresql', 'postgres', 'psql');
     // PostgreSQL runs as another user, so it cannot use the cluster's private folder.
-    const home = mkdtempSync(join(tmpdir(), 'seqsvr-import-'));
+    const home = temporaryFolder();
     const server = await startPostgresServer(postgres, home);
     try {
       const connection = [
@@ -317,7 +317,6 @@ describe('seqctl import into a real cluster', function () {
       await expectAbove(500_000_000n, 'pg-', SPELLINGS);
     } finally {
       await server.stop();
-      rmSync(home, { recursive: true, force: true });
     }
   });
 

@@ -1,6 +1,6 @@
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
-import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { connect } from 'node:tls';
@@ -20,6 +20,7 @@ import { type SqlServer, startSqlServer } from '../harness/processes/sql-server.
 import { projectRoot } from '../harness/project-root.ts';
 import { skip } from '../harness/skip.ts';
 import { pause, until } from '../harness/until.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const PAGE = readFileSync(join(projectRoot, 'docs/late-messages.md'), 'utf8');
 const [STABLE = '', BUSIEST = ''] = blocksOf(PAGE).flatMap(({ text }) => (text.startsWith('seqctl') ? text : []));
@@ -431,7 +432,7 @@ async function holdersOf(db: SqlPool, id: string) {
 }
 
 async function startNode(): Promise<Site & { readonly port: number; damage(): Promise<void> }> {
-  const [data, port] = [mkdtempSync(join(tmpdir(), 'seqsvr-late-')), await freeServePort()];
+  const [data, port] = [temporaryFolder(), await freeServePort()];
   const launch = () => new ServedNode(['serve', '--data', data, '--port', String(port)]);
   let node = launch();
   const restart = async (
@@ -469,7 +470,7 @@ async function startNode(): Promise<Site & { readonly port: number; damage(): Pr
       await restart('SIGTERM', { event: 'quarantined', meanwhile: overwriteTable });
       await until('it listens', LIMIT_MS, () => node.stderr.includes('registerFailed') || undefined);
     },
-    stop: () => node.stop('SIGKILL').then(() => rmSync(data, { recursive: true })),
+    stop: () => node.stop('SIGKILL'),
   };
 }
 

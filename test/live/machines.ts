@@ -11,7 +11,7 @@ import { freeBasePort } from '../harness/ports.ts';
 import { run } from '../harness/processes/run.ts';
 import { projectRoot } from '../harness/project-root.ts';
 import { Seqctl, type Told } from '../harness/releases/seqctl.ts';
-import { makeScratch } from '../harness/scratch.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const REPLY_LIMIT_MS = 1_000;
 const ADMIN_OFFSETS = [101, 121];
@@ -30,7 +30,7 @@ export class Machines {
   #credentials = '';
   /** The initial machines that have not started yet. The start of the last one creates their cluster. */
   #unstarted = new Set<number>();
-  readonly #scratch = makeScratch('machines');
+  readonly #scratch = temporaryFolder({ isInProject: true });
   readonly #seqctl: Seqctl;
   readonly #network: Network | undefined;
 
@@ -52,7 +52,7 @@ export class Machines {
   }
 
   path(name: string): string {
-    return join(this.#scratch.folder, name);
+    return join(this.#scratch, name);
   }
 
   hostOf(machine: number): string {
@@ -168,7 +168,6 @@ export class Machines {
 
   async dispose(): Promise<void> {
     for (const machine of this.running.keys()) await this.kill(machine);
-    this.#scratch.dispose();
   }
 
   get bundleFlags(): string {

@@ -6,11 +6,11 @@ import { freeServePort, SERVE_OFFSETS, ServedNode } from '../harness/cluster/ser
 import { RespClient } from '../harness/interfaces/resp.ts';
 import { Network } from '../harness/network/network.ts';
 import { limitCpu, whyNoCpuLimit } from '../harness/processes/cpu-limit.ts';
-import { makeScratch } from '../harness/scratch.ts';
 import { skip } from '../harness/skip.ts';
 import { scaled, SLOWDOWN } from '../harness/slowdown.ts';
 import { eventually, pause, until } from '../harness/until.ts';
 import { violation } from '../harness/violation.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const CPU_SHARE = SLOWDOWN.cpu / 8;
 const CALLS_PER_SECOND = 500;
@@ -31,9 +31,9 @@ describe('outages that must end', function () {
   it('answers every call within 5 s on an eighth of a core, through a pause of 2 s', async function () {
     const why = whyNoCpuLimit();
     if (why !== undefined) skip(this, why);
-    const [scratch, port] = [makeScratch('outages'), await freeServePort()];
-    const node = new ServedNode(['serve', '--data', scratch.folder, '--port', String(port)]);
-    cleanups.push(() => node.stop('SIGKILL').then(() => scratch.dispose()));
+    const [scratch, port] = [temporaryFolder({ isInProject: true }), await freeServePort()];
+    const node = new ServedNode(['serve', '--data', scratch, '--port', String(port)]);
+    cleanups.push(() => node.stop('SIGKILL'));
     await node.logged('processReady');
     const callers = Array.from({ length: 20 }, () => new RespClient(`127.0.0.1:${port + SERVE_OFFSETS.redis}`));
     const lastSeqs = new Map<string, bigint>();

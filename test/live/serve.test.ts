@@ -1,15 +1,4 @@
-import {
-  existsSync,
-  mkdirSync,
-  mkdtempSync,
-  renameSync,
-  readdirSync,
-  rmSync,
-  writeFileSync,
-  copyFileSync,
-  statSync,
-} from 'node:fs';
-import { tmpdir } from 'node:os';
+import { existsSync, mkdirSync, renameSync, readdirSync, rmSync, writeFileSync, copyFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { connect } from 'node:tls';
 import { Client, credentials, Metadata } from '@grpc/grpc-js';
@@ -40,6 +29,7 @@ import { once } from 'node:events';
 import { GrpcChannel } from '../../src/rpc/client/channel.ts';
 import { PeerServiceService } from '../../src/rpc/gen/seqsvr/v1/raft.ts';
 import { PACKAGED_PROGRAM } from '../harness/built-package.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const { store, redis, admin, http } = SERVE_OFFSETS;
 /** How long `docker stop` waits by default before it kills a container. */
@@ -54,13 +44,12 @@ describe('seqsvr serve', function () {
   const cleanups: (() => unknown)[] = [];
 
   beforeEach(async () => {
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-serve-'));
+    folder = temporaryFolder();
     data = join(folder, 'data');
     port = await freeServePort();
   });
   afterEach(async () => {
     for (const cleanup of cleanups.splice(0).reverse()) await cleanup();
-    rmSync(folder, { recursive: true });
   });
 
   const at = (offset: number): string => `127.0.0.1:${port + offset}`;

@@ -4,12 +4,12 @@ import { SeqClient } from '../../src/client/client.ts';
 import { handOffActive, type Trigger } from '../harness/cluster/active-handoff.ts';
 import { type Place, TestCluster } from '../harness/cluster/cluster.ts';
 import { DEFAULT_SECTIONS, liveStop } from '../harness/cluster/planned-stop.ts';
-import { makeScratch } from '../harness/scratch.ts';
 import { skip } from '../harness/skip.ts';
 import { scaled } from '../harness/slowdown.ts';
 import { pause, until } from '../harness/until.ts';
 import { violation } from '../harness/violation.ts';
 import { buildShim, FaultyDisk, whyNoShim } from '../harness/processes/faulty-disk.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 /** The limit that GUARANTEES.md states. */
 const RESUME_LIMIT_MS = scaled(20_000, { timerMs: 18_000 });
@@ -29,9 +29,8 @@ describe('a real cluster with default settings and slow disks', function () {
   beforeEach(function () {
     const whyNot = whyNoShim();
     if (whyNot !== undefined) skip(this, whyNot);
-    const scratch = makeScratch('slow-disks');
-    cleanups.push(() => scratch.dispose());
-    folder = scratch.folder;
+    const scratch = temporaryFolder({ isInProject: true });
+    folder = scratch;
     library = buildShim(folder);
   });
 

@@ -1,6 +1,5 @@
-import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import { readdirSync, writeFileSync } from 'node:fs';
 import { get } from 'node:https';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { connect } from 'node:tls';
 import { expect } from 'chai';
@@ -14,6 +13,7 @@ import { type Env, run } from '../harness/processes/run.ts';
 import { skip } from '../harness/skip.ts';
 import { eventually, untilTrue } from '../harness/until.ts';
 import { buildShim, whyNoShim } from '../harness/processes/faulty-disk.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const { store, redis, admin, http } = SERVE_OFFSETS;
 
@@ -33,7 +33,7 @@ describe('a node in faulty surroundings', function () {
   const nodes: ServedNode[] = [];
 
   beforeEach(async () => {
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-test-'));
+    folder = temporaryFolder();
     port = await freeServePort();
     // With TLS, seqctl needs the token in the data directory.
     process.env['SEQSVR_DATA'] = join(folder, 'data');
@@ -41,7 +41,6 @@ describe('a node in faulty surroundings', function () {
   afterEach(async () => {
     for (const node of nodes.splice(0)) await node.stop('SIGKILL');
     delete process.env['SEQSVR_DATA'];
-    rmSync(folder, { recursive: true });
   });
 
   const at = (offset: number): string => `127.0.0.1:${port + offset}`;

@@ -1,5 +1,4 @@
-import { existsSync, mkdtempSync, readFileSync, renameSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { existsSync, readFileSync, renameSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.ts';
@@ -14,6 +13,7 @@ import { buildArchive } from './container.ts';
 import { needDebianRoot } from './debian-root.ts';
 import { Engine, STEP_LIMIT_MS, systemFolder } from './engine.ts';
 import { ONE_NODE, scriptsOf, VERSION } from './manual.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const [SET_UP = '', BACK_UP = '', RESTORE = ''] = scriptsOf('In a container', ONE_NODE);
 const [, START = '', CREATE = ''] = SET_UP.split('\n');
@@ -42,7 +42,7 @@ describe('Docker in an emulated machine', function () {
     if (process.arch !== 'x64') skip(this, 'the guest needs a host with x64');
     for (const tool of ['buildah', 'qemu-system-x86_64', 'qemu-img', 'mkfs.ext4', 'apt-get']) need(this, tool);
     needDebianRoot(this);
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-docker-'));
+    folder = temporaryFolder();
     const [deploy, image] = [join(folder, 'deploy.tar'), join(folder, 'image.tar')];
     await run(['tar', '-cf', deploy, 'deploy']);
     buildArchive({ checkout: projectRoot, file: image });
@@ -61,7 +61,6 @@ describe('Docker in an emulated machine', function () {
   });
   after(async () => {
     await engine?.cutPower();
-    if (folder !== undefined) rmSync(folder, { recursive: true });
   });
 
   it(`upgrades the manual's container from ${PREVIOUS.version} without a gap`, async () => {

@@ -5,7 +5,6 @@ import { TestCluster } from '../harness/cluster/cluster.ts';
 import { Database } from '../harness/processes/mark-database.ts';
 import { startPgBouncer } from '../harness/processes/pgbouncer.ts';
 import { startSqlServer } from '../harness/processes/sql-server.ts';
-import { makeScratch } from '../harness/scratch.ts';
 import { SeededRandom } from '../harness/seeded-random.ts';
 import { skip } from '../harness/skip.ts';
 import { eventually, pause } from '../harness/until.ts';
@@ -13,6 +12,7 @@ import { violation } from '../harness/violation.ts';
 import { compileInto } from '../harness/compile-recipes.ts';
 import { KILLED, RemoteRecipes } from './remote-recipes.ts';
 import { type Change, CODE_BLOCKS, type SchemaRecipes, SQL_STATEMENTS } from './schema-recipes.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const SEED = Number(process.env['SEQSVR_MARK_SEED'] ?? randomInt(2 ** 31));
 const RUN_MS = 1_000 * Number(process.env['SEQSVR_MARK_SECONDS'] ?? 60);
@@ -55,9 +55,8 @@ describe('the recipes of docs/existing-schema.md, on two servers behind PgBounce
     await databases.east.admin.query('CREATE TABLE workspaces (name text PRIMARY KEY, home text)');
     cluster = await TestCluster.start({ stores: 1, allocs: 1 });
     cleanUps.push(() => cluster.dispose());
-    const scratch = makeScratch('schema');
-    cleanUps.push(() => scratch.dispose());
-    moduleUrl = await compileInto(scratch.folder, CODE_BLOCKS, {
+    const scratch = temporaryFolder({ isInProject: true });
+    moduleUrl = await compileInto(scratch, CODE_BLOCKS, {
       "['127.0.0.1:7070']": JSON.stringify(cluster.endpoints),
       'process.env.DATABASE_URL': urls.east,
       'process.env.EAST_URL': urls.east,

@@ -39,10 +39,7 @@ const benches: Workbench[] = [];
 const isInShard = parseShard(values.shard);
 const chosen = MUTANTS.filter(({ name }) => name.includes(values.only)).filter((_, index) => isInShard(index));
 process.on('SIGINT', () => process.exit(130)).on('SIGTERM', () => process.exit(143));
-process.on('exit', () => {
-  killAll();
-  for (const bench of benches) bench.remove();
-});
+process.prependListener('exit', killAll);
 
 if (values.help) console.log(USAGE);
 else if (values.list) for (const { name, rule } of chosen) console.log(`${name.padEnd(42)} ${rule}`);

@@ -1,13 +1,13 @@
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { copySources } from '../harness/copy-sources.ts';
 import { projectRoot } from '../harness/project-root.ts';
 import { type Mutant, mutate } from './mutant.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 /** A copy of the project in a temporary folder, in which one bug at a time may live. */
 export class Workbench {
-  readonly root = mkdtempSync(join(tmpdir(), 'seqsvr-mutants-'));
+  readonly root = temporaryFolder();
   #undo: () => void = () => undefined;
 
   constructor() {
@@ -33,10 +33,6 @@ export class Workbench {
   restore(): void {
     this.#undo();
     this.#undo = () => undefined;
-  }
-
-  remove(): void {
-    rmSync(this.root, { recursive: true, force: true, maxRetries: 5 });
   }
 }
 

@@ -6,7 +6,8 @@ import { MemorySeqServer } from '../../src/client/testing.ts';
 import { projectRoot } from '../harness/project-root.ts';
 import { blocksOf } from '../harness/blocks.ts';
 import { skip } from '../harness/skip.ts';
-import { installInto, run, strangerFolder, strangerProject } from './project.ts';
+import { installInto, run, strangerProject } from './project.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const TEST_TOOLS = ['vitest@3.2.7', '@sinonjs/fake-timers@15'];
 /** The esbuild commands of the manual, by format. */
@@ -41,7 +42,7 @@ describe('the seqsvr-client package', function () {
   let uid = 0;
 
   before(async function () {
-    const packed = strangerFolder('packed-client');
+    const packed = temporaryFolder();
     const { code, talk } = await run(process.execPath, [join(projectRoot, 'scripts', 'pack-client.ts'), packed], {
       folder: projectRoot,
     });
@@ -126,7 +127,7 @@ describe('the seqsvr-client package', function () {
     ['esm', 'app.mjs'],
   ] as const) {
     it(`runs without node_modules when esbuild bundles it as ${format}`, async () => {
-      const at = strangerFolder('bundle');
+      const at = temporaryFolder();
       save('app.js', PROGRAM);
       const command = BUNDLE_COMMANDS.find((line) => line.includes(`--format=${format}`))!
         .replace('npx ', `'${join(projectRoot, 'node_modules', '.bin')}'/`)

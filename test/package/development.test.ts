@@ -8,7 +8,8 @@ import { blocksOf } from '../harness/blocks.ts';
 import { projectRoot } from '../harness/project-root.ts';
 import { until } from '../harness/until.ts';
 import { installation, type Installation } from './installation.ts';
-import { atEnd, environment, run, strangerFolder } from './project.ts';
+import { atEnd, environment, run } from './project.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const LIMIT_MS = 60_000;
 /** The extensions that nodemon or Jest watch by default. */
@@ -43,7 +44,7 @@ describe("the package in a developer's project", function () {
     });
 
     it('shows git none of its files', async () => {
-      const git = ['--git-dir', strangerFolder('git'), '--work-tree', '.'];
+      const git = ['--git-dir', temporaryFolder(), '--work-tree', '.'];
       await stranger.run('git', [...git, 'init']);
       const { out } = await stranger.run('git', [...git, 'status', '--porcelain', '-uall', 'data', 'package.json']);
       expect(out).to.equal('?? package.json\n');
@@ -63,7 +64,7 @@ describe("the package in a developer's project", function () {
     ] as const)
       it(`ends if the test ${title}`, async () => {
         writeFileSync(join(stranger.folder, 'own-test.mjs'), wrap(RECIPE.replace(/console\.log\(.*/, line)));
-        const env = { ...environment(stranger.folder), TMPDIR: strangerFolder('test-data') };
+        const env = { ...environment(stranger.folder), TMPDIR: temporaryFolder() };
         const test = spawn(process.execPath, ['own-test.mjs'], { cwd: stranger.folder, env, detached: true });
         let [talk, hasEnded] = ['', false];
         atEnd(() => void (hasEnded || process.kill(-test.pid!, 'SIGKILL')));

@@ -5,7 +5,8 @@ import { expect } from 'chai';
 import { projectRoot } from '../harness/project-root.ts';
 import { skip } from '../harness/skip.ts';
 import { packedPackage } from './installation.ts';
-import { installInto, type Outcome, run, startCluster, strangerFolder, strangerProject } from './project.ts';
+import { installInto, type Outcome, run, startCluster, strangerProject } from './project.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const PROGRAM = `
 import { SeqClient } from 'seqsvr/client';
@@ -21,7 +22,7 @@ describe('a fresh clone', function () {
 
   before(async function () {
     if (!existsSync(join(projectRoot, '.git'))) skip(this, 'this is not a Git clone');
-    clone = strangerFolder('clone');
+    clone = temporaryFolder();
     // This is the default of Git for Windows.
     const flags = ['--quiet', '--config', 'core.autocrlf=true'];
     const { code, talk } = await run('git', ['clone', ...flags, projectRoot, clone], { folder: clone });
@@ -35,7 +36,7 @@ describe('a fresh clone', function () {
 
   it('npx seqctl suggests npm run build before the build, and works after it', async () => {
     // There npx remembers, at the first call, which programs the folder has.
-    const env = { npm_config_cache: strangerFolder('npx') };
+    const env = { npm_config_cache: temporaryFolder() };
     const npx = (): Promise<Outcome> => run('npx', ['seqctl', '--version'], { folder: clone, env });
     const early = await npx();
     expect(early.code).to.equal(1);

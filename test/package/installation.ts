@@ -2,7 +2,8 @@ import { chmodSync, mkdirSync, readdirSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path';
 import { projectRoot } from '../harness/project-root.ts';
 import { type DevCluster } from '../harness/cluster/dev-cluster.ts';
-import { installInto, type Outcome, run, startCluster, strangerFolder, strangerProject } from './project.ts';
+import { installInto, type Outcome, run, startCluster, strangerProject } from './project.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 /** What `npm pack` says of the package. */
 export interface Packed {
@@ -39,7 +40,7 @@ export function installation(): Promise<Installation> {
  * was built.
  */
 export function packedPackage(): Promise<Packed> {
-  packed ??= pack(strangerFolder('packed'));
+  packed ??= pack(temporaryFolder());
   return packed;
 }
 

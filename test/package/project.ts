@@ -1,9 +1,9 @@
 import { execFile } from 'node:child_process';
-import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { existsSync, writeFileSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import { type DevCluster, startDevCluster } from '../harness/cluster/dev-cluster.ts';
 import '../harness/built-package.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 /** One command may take so long: an installation from a registry that is slow. */
 const COMMAND_LIMIT_MS = 120_000;
@@ -29,16 +29,9 @@ export function atEnd(end: () => Promise<void> | void): void {
   endings.push(end);
 }
 
-/** A new folder outside the repository that is removed after all tests. */
-export function strangerFolder(name: string): string {
-  const folder = mkdtempSync(join(tmpdir(), `seqsvr-${name}-`));
-  atEnd(() => rmSync(folder, { recursive: true, maxRetries: 5 }));
-  return folder;
-}
-
-/** Such a folder with a package.json, as `npm init` leaves it. */
+/** A temporary folder with a package.json, as `npm init` leaves it. */
 export function strangerProject(name: string, { type }: { readonly type: 'module' | 'commonjs' }): string {
-  const folder = strangerFolder(name);
+  const folder = temporaryFolder();
   writeFileSync(join(folder, 'package.json'), JSON.stringify({ name, private: true, type }));
   return folder;
 }

@@ -4,7 +4,8 @@ import { expect } from 'chai';
 import { runListingScripts } from '../harness/processes/loaded-scripts.ts';
 import { projectRoot } from '../harness/project-root.ts';
 import { installation, type Installation } from './installation.ts';
-import { run, strangerFolder } from './project.ts';
+import { run } from './project.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 /** The package is a tool that many download: what makes it larger is to be on purpose. */
 const PACKED_BYTES_MAX = 3_300_000;
@@ -137,7 +138,7 @@ describe('the package, as npm pack makes it', function () {
 
   it('seqsvr dev prints an example seqctl command that works in any folder', async () => {
     const [, command = ''] = /^ {2}(.*seqctl .*seq next 42)$/m.exec(stranger.text()) ?? [];
-    const { code, out, talk } = await run('sh', ['-c', `${command} -o json`], { folder: strangerFolder('elsewhere') });
+    const { code, out, talk } = await run('sh', ['-c', `${command} -o json`], { folder: temporaryFolder() });
     expect(code, talk).to.equal(0);
     expect(JSON.parse(out).uid).to.equal('42');
   });

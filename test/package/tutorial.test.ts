@@ -9,7 +9,8 @@ import { freeServePort } from '../harness/cluster/served-node.ts';
 import { projectRoot } from '../harness/project-root.ts';
 import { pause, until } from '../harness/until.ts';
 import { packedPackage } from './installation.ts';
-import { atEnd, environment, strangerFolder } from './project.ts';
+import { atEnd, environment } from './project.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const PAGE = readFileSync(join(projectRoot, 'docs/tutorial.md'), 'utf8');
 const OUTPUT_LIMIT_MS = 120_000;
@@ -20,7 +21,7 @@ describe('the tutorial', function () {
   this.timeout(600_000);
 
   it('prints what the page shows at each step, from the packed archive', async () => {
-    const [folder, port, { file }] = [strangerFolder('tutorial'), await freeServePort(), await packedPackage()];
+    const [folder, port, { file }] = [temporaryFolder(), await freeServePort(), await packedPackage()];
     copyFileSync(file, join(folder, basename(file)));
     const address = `127.0.0.1:${port}`;
     const env = {

@@ -1,8 +1,8 @@
-import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { copySources } from '../harness/copy-sources.ts';
 import { projectRoot } from '../harness/project-root.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 /** The grpc-js of a fixture says that it is this. */
 export const UNKNOWN_VERSION = '1.99.0';
@@ -15,7 +15,7 @@ const GRPC = join('node_modules', '@grpc', 'grpc-js');
  * the installed one does, and keeps what is its own under other names.
  */
 export class UnknownGrpcFixture {
-  readonly root = mkdtempSync(join(tmpdir(), 'seqsvr-plain-grpc-'));
+  readonly root = temporaryFolder();
 
   constructor() {
     copySources(this.root);

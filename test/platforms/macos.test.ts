@@ -1,9 +1,9 @@
-import { mkdirSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { mkdirSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { run } from '../harness/processes/run.ts';
 import { need } from '../harness/processes/tools.ts';
 import { skip } from '../harness/skip.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 /** A live cluster, and the units that depend on addresses, temporary paths or /proc. */
 const FILES = [
@@ -22,17 +22,13 @@ describe('Linux that imitates macOS', function () {
   it('passes tests with one loopback address, without /proc, and with a link in the temporary path', async function () {
     if (process.platform !== 'linux' || process.getuid?.() !== 0) skip(this, 'namespaces need root on Linux');
     for (const tool of ['ip', 'unshare']) need(this, tool);
-    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-macos-'));
-    try {
-      mkdirSync(join(folder, 'private'));
-      symlinkSync('private', join(folder, 'folders'));
-      const preload = new URL('as-macos.ts', import.meta.url);
-      const env = { TMPDIR: join(folder, 'folders/'), NODE_OPTIONS: `--import=${preload.href}` };
-      const mocha = ['node_modules/mocha/bin/mocha.js', '--reporter', './test/harness/reporter.ts'];
-      const files = FILES.map((name) => `test/${name}.test.ts`);
-      await run(['unshare', '--net', 'sh', '-ec', ONE_ADDRESS, 'sh', process.execPath, ...mocha, ...files], { env });
-    } finally {
-      rmSync(folder, { recursive: true });
-    }
+    const folder = temporaryFolder();
+    mkdirSync(join(folder, 'private'));
+    symlinkSync('private', join(folder, 'folders'));
+    const preload = new URL('as-macos.ts', import.meta.url);
+    const env = { TMPDIR: join(folder, 'folders/'), NODE_OPTIONS: `--import=${preload.href}` };
+    const mocha = ['node_modules/mocha/bin/mocha.js', '--reporter', './test/harness/reporter.ts'];
+    const files = FILES.map((name) => `test/${name}.test.ts`);
+    await run(['unshare', '--net', 'sh', '-ec', ONE_ADDRESS, 'sh', process.execPath, ...mocha, ...files], { env });
   });
 });

@@ -13,10 +13,10 @@ import { Database } from '../harness/processes/mark-database.ts';
 import { run } from '../harness/processes/run.ts';
 import { startSqlServer } from '../harness/processes/sql-server.ts';
 import { projectRoot } from '../harness/project-root.ts';
-import { makeScratch } from '../harness/scratch.ts';
 import { skip } from '../harness/skip.ts';
 import { scaled } from '../harness/slowdown.ts';
 import { pause, until } from '../harness/until.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const EXAMPLE = join(projectRoot, 'examples', 'chat');
 /** This timeout outlasts a restart and the write timeout that follows it. */
@@ -150,11 +150,11 @@ describe('the channels and badges of the chat example', function () {
   before(async function () {
     const go = findProgram('go') ?? skip(this, 'Go is not installed');
     const server = (await startSqlServer('PostgreSQL')) ?? skip(this, 'PostgreSQL is not installed');
-    const scratch = makeScratch('chat-badges');
-    cleanUps.push(() => server.stop().then(() => scratch.dispose()));
+    const scratch = temporaryFolder({ isInProject: true });
+    cleanUps.push(() => server.stop());
     database = await Database.create(server);
     cleanUps.push(() => database[Symbol.asyncDispose]());
-    const [program, nodePort, port] = [join(scratch.folder, 'chat'), await freeServePort(), await freePort()];
+    const [program, nodePort, port] = [join(scratch, 'chat'), await freeServePort(), await freePort()];
     await run([go, 'build', '-buildvcs=false', '-o', program, '.'], { cwd: EXAMPLE, env: { CGO_ENABLED: '0' } });
     const { address } = database;
     const env = {
@@ -162,8 +162,8 @@ describe('the channels and badges of the chat example', function () {
       DATABASE_URL: `postgresql://${address.user}@127.0.0.1:${address.port}/${address.database}`,
     };
     const args = ['-mark', `-listen=127.0.0.1:${port}`];
-    const startNode = () => new ServedNode(['serve', '--data', join(scratch.folder, 'data'), '--port', `${nodePort}`]);
-    const startBackend = () => new GuardedProcess({ program, args, env, logFile: join(scratch.folder, 'log') });
+    const startNode = () => new ServedNode(['serve', '--data', join(scratch, 'data'), '--port', `${nodePort}`]);
+    const startBackend = () => new GuardedProcess({ program, args, env, logFile: join(scratch, 'log') });
     let [node, backend] = [startNode(), startBackend()];
     cleanUps.push(() => Promise.all([backend.stop(), node.stop()]));
     crashSeqsvr = () => node.stop('SIGKILL').then(() => (node = startNode()));

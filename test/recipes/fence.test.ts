@@ -1,7 +1,6 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
@@ -13,6 +12,7 @@ import { findMySql, startMySql } from '../harness/processes/mysql.ts';
 import { until } from '../harness/until.ts';
 import { skip } from '../harness/skip.ts';
 import { violation } from '../harness/violation.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const BLOCK_LIMIT_MS = 10_000;
 const END_OF_ANSWER = 'end of answer';
@@ -135,8 +135,7 @@ for (const database of DATABASES) {
     let counterCount = 0;
 
     before(async function () {
-      const folder = mkdtempSync(join(tmpdir(), 'seqsvr-fence-'));
-      cleanUps.push(() => rmSync(folder, { recursive: true, force: true }));
+      const folder = temporaryFolder();
       const started = (await database.start(folder)) ?? skip(this, `${database.name} is not installed`);
       cleanUps.push(() => started.stop());
       open = () => {

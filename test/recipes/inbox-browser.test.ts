@@ -1,5 +1,4 @@
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import pg from 'pg';
@@ -17,6 +16,7 @@ import { skip } from '../harness/skip.ts';
 import { eventually } from '../harness/until.ts';
 import { violation } from '../harness/violation.ts';
 import '../harness/built-package.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const EXAMPLE = join(projectRoot, 'examples', 'inbox-sync', 'main.ts');
 const MARKUP = '<img src=x> 你好';
@@ -45,8 +45,7 @@ for (const store of ['PostgreSQL', 'a folder']) {
     before(async function () {
       browser = (await launchChromium()) ?? skip(this, 'chromium is not installed');
       cleanUps.push(() => browser.close());
-      const folder = mkdtempSync(join(tmpdir(), 'seqsvr-inbox-'));
-      cleanUps.push(() => rmSync(folder, { recursive: true, force: true }));
+      const folder = temporaryFolder();
       const args = [EXAMPLE];
       if (store === 'PostgreSQL') {
         const program = findProgram('postgres') ?? skip(this, 'postgres is not installed');

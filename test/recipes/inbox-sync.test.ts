@@ -1,5 +1,3 @@
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import type { Context } from 'mocha';
@@ -11,6 +9,7 @@ import { type Ran, runProgram, TestCluster } from '../harness/cluster/cluster.ts
 import { skip } from '../harness/skip.ts';
 import { outcomeOfCheck, violation } from '../harness/violation.ts';
 import '../harness/built-package.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const EXAMPLE = join(projectRoot, 'examples', 'inbox-sync', 'main.ts');
 
@@ -70,13 +69,12 @@ describe('examples/inbox-sync on a real cluster', function () {
 
 async function withPostgres(context: Context, use: (url: string) => Promise<void>): Promise<void> {
   const postgres = findProgram('postgres') ?? skip(context, 'postgres is not installed');
-  const folder = mkdtempSync(join(tmpdir(), 'seqsvr-inbox-'));
+  const folder = temporaryFolder();
   const { port, user, stop } = await startPostgresServer(postgres, folder);
   try {
     await use(`postgresql://${user}@127.0.0.1:${port}/postgres`);
   } finally {
     await stop();
-    rmSync(folder, { recursive: true, force: true });
   }
 }
 

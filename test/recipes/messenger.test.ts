@@ -9,11 +9,11 @@ import { times } from '../harness/feed/scene.ts';
 import { Database } from '../harness/processes/mark-database.ts';
 import { type SqlServer, startSqlServer } from '../harness/processes/sql-server.ts';
 import { projectRoot } from '../harness/project-root.ts';
-import { makeScratch } from '../harness/scratch.ts';
 import { skip } from '../harness/skip.ts';
 import { scaled } from '../harness/slowdown.ts';
 import { until } from '../harness/until.ts';
 import { compileRecipes } from '../harness/compile-recipes.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const BLOCKS = blocksOf(readFileSync(join(projectRoot, 'docs', 'messenger.md'), 'utf8'));
 /** This timeout outlasts a restart and the write timeout that follows it. */
@@ -66,13 +66,13 @@ describe('the recipes of docs/messenger.md', function () {
     const textOf = (language: string): string => BLOCKS.find((block) => block.language === language)!.text;
     await database.admin.query(textOf('sql'));
     await database.shell(textOf('sh').replace('examples/', `${projectRoot}/examples/`));
-    const [scratch, port] = [makeScratch('messenger'), await freeServePort()];
+    const [scratch, port] = [temporaryFolder({ isInProject: true }), await freeServePort()];
     startNode = () => {
-      node = new ServedNode(['serve', '--data', scratch.folder, '--port', String(port)]);
+      node = new ServedNode(['serve', '--data', scratch, '--port', String(port)]);
       return node.logged('processReady');
     };
     await startNode();
-    cleanUps.push(() => node.stop().then(() => scratch.dispose()));
+    cleanUps.push(() => node.stop());
     const { user, port: databasePort, database: name } = database.address;
     recipes = await compileRecipes<Recipes>(
       BLOCKS.filter(({ language }) => language === 'ts'),

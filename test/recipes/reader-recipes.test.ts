@@ -1,9 +1,8 @@
 import { type AsyncLocalStorage, AsyncResource } from 'node:async_hooks';
 import { once } from 'node:events';
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import { createServer, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import pg, { type Pool, type PoolClient } from 'pg';
@@ -18,6 +17,7 @@ import { skip } from '../harness/skip.ts';
 import { eventually, untilTrue } from '../harness/until.ts';
 import { violation } from '../harness/violation.ts';
 import { compileRecipes } from '../harness/compile-recipes.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const BLOCKS = ['readers.md', 'client-reference.md', 'endpoints.md'].flatMap((page) =>
   blocksOf(readFileSync(join(projectRoot, 'docs', page), 'utf8')),
@@ -63,8 +63,7 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
 
   before(async function () {
     const postgres = findProgram('postgres') ?? skip(this, 'postgres is not installed');
-    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-recipes-'));
-    cleanUps.push(() => rmSync(folder, { recursive: true, force: true }));
+    const folder = temporaryFolder();
     startDatabase = async (source) => {
       const database = await startPostgresServer(postgres, folder, source);
       cleanUps.push(database.stop);
@@ -389,7 +388,7 @@ describe('the statements of docs/readers.md for MySQL', function () {
   for (const product of ['MySQL', 'MariaDB'] as const)
     it(`keep the higher number of an edit on ${product}, also if the driver sends it as a string`, async function () {
       const programs = findMySql(product) ?? skip(this, `${product} is not installed`);
-      const folder = mkdtempSync(join(tmpdir(), 'seqsvr-recipes-'));
+      const folder = temporaryFolder();
       const database = await startMySql(programs, folder);
       const seqAfter = async (sql: string) =>
         BigInt((await database.run(`USE app; ${sql}; SELECT seq FROM messages WHERE inbox = 'ada'`)).split('\n')[1]!);
@@ -404,7 +403,6 @@ describe('the statements of docs/readers.md for MySQL', function () {
         }
       } finally {
         await database.stop();
-        rmSync(folder, { recursive: true, force: true });
       }
     });
 });

@@ -142,8 +142,8 @@ describe('simulated stores with old data', function () {
     expect(quarantineCount, 'the newest copy came too late in some run').to.be.above(0);
   });
 
+  // Checks rule 45.
   for (const absence of ['stopped', 'cut off'] as const)
-    // Checks rule 45.
     it(`keep the jump of a restored majority when its healthy peer, which was ${absence}, returns`, () =>
       forEachSeed(async (run) => {
         const { set, site, random } = run;

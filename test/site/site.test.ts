@@ -1,8 +1,7 @@
 import { once } from 'node:events';
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { createServer, type Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import { tmpdir } from 'node:os';
 import { extname, join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { expect } from 'chai';
@@ -12,6 +11,7 @@ import { run } from '../harness/processes/run.ts';
 import { projectRoot } from '../harness/project-root.ts';
 import { skip } from '../harness/skip.ts';
 import { eventually } from '../harness/until.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const SITE = join(projectRoot, 'dist', 'site');
 const SCREENSHOTS = join(projectRoot, 'dist', 'site-screenshots');
@@ -182,17 +182,13 @@ describe('the site', function () {
 
 describe("the checks of the site's build", () => {
   it('report a link to a missing file or anchor', async () => {
-    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-site-'));
-    try {
-      mkdirSync(join(folder, 'page'));
-      writeFileSync(join(folder, 'page', 'index.html'), '<h1 id="top">');
-      const links = ['page/', 'page/#top', 'page/#gone', 'gone/', 'https://example.org/'];
-      writeFileSync(join(folder, 'index.html'), links.map((link) => `<a href="${link}">`).join(''));
-      const { brokenLinksIn } = await importScript('links.ts');
-      expect(brokenLinksIn(folder)).to.deep.equal(['index.html: page/#gone', 'index.html: gone/']);
-    } finally {
-      rmSync(folder, { recursive: true });
-    }
+    const folder = temporaryFolder();
+    mkdirSync(join(folder, 'page'));
+    writeFileSync(join(folder, 'page', 'index.html'), '<h1 id="top">');
+    const links = ['page/', 'page/#top', 'page/#gone', 'gone/', 'https://example.org/'];
+    writeFileSync(join(folder, 'index.html'), links.map((link) => `<a href="${link}">`).join(''));
+    const { brokenLinksIn } = await importScript('links.ts');
+    expect(brokenLinksIn(folder)).to.deep.equal(['index.html: page/#gone', 'index.html: gone/']);
   });
 
   it('report the public names of Go that have no comment', async () => {

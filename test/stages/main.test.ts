@@ -1,12 +1,12 @@
 import { execFileSync, spawnSync } from 'node:child_process';
-import { cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { cpSync, existsSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect } from 'chai';
 import { need } from '../harness/processes/tools.ts';
 import { projectRoot } from '../harness/project-root.ts';
 import { violation, VIOLATION_MARKER } from '../harness/violation.ts';
 import { script } from './stage.ts';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 /** A Git hook's variables would point these tests at the real clone. */
 const ENV = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('GIT_')));
@@ -40,7 +40,7 @@ describe('the runner in a small clone', function () {
     need(this, 'git');
   });
   beforeEach(() => {
-    root = mkdtempSync(join(tmpdir(), 'seqsvr-runner-'));
+    root = temporaryFolder();
     for (const folder of ['test/stages', 'test/harness'])
       cpSync(join(projectRoot, folder), join(root, folder), { recursive: true });
     cpSync(join(projectRoot, 'src'), join(root, 'src'), { recursive: true });
@@ -58,7 +58,6 @@ describe('the runner in a small clone', function () {
     const plans = JSON.stringify({ ...STAGES, test: STAGES.gate });
     write('test/stages/table.ts', `export const PLANS = ${plans}, STAGES = Object.values(PLANS).flat();`);
   });
-  afterEach(() => rmSync(root, { recursive: true }));
 
   describe('a release', () => {
     it('runs each job once, and keeps its passes while only tests and pages change', () => {

@@ -1,6 +1,6 @@
 import { spawnSync } from 'node:child_process';
 import { delimiter, join } from 'node:path';
-import '../harness/environment.ts';
+import '../harness/compile-cache.ts';
 import { projectRoot } from '../harness/project-root.ts';
 import { MOCHA } from './programs.ts';
 import { release, RELEASE_USAGE } from './release.ts';

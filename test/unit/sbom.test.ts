@@ -1,8 +1,7 @@
 import { execFileSync } from 'node:child_process';
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { readFileSync } from 'node:fs';
 import { expect } from 'chai';
+import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 interface Locked {
   readonly version: string;
@@ -15,8 +14,7 @@ interface Locked {
 describe('node scripts/sbom.ts', function () {
   this.timeout(60_000);
   let cache: string;
-  before(() => (cache = mkdtempSync(join(tmpdir(), 'seqsvr-npm-'))));
-  after(() => rmSync(cache, { recursive: true }));
+  before(() => (cache = temporaryFolder()));
 
   it('lists exactly the runtime dependencies, each with its version, hash and licence', () => {
     // In this mode, npm omits packages by default.

@@ -1,5 +1,4 @@
-import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { expect } from 'chai';
 import { skip } from '../../harness/skip.ts';
@@ -8,6 +7,7 @@ import { dataFilesBelow, runConformance, SCENARIO_FOLDER } from '../conformance.
 import { firstDifference } from '../compare.ts';
 import { runFile, runText } from '../run-file.ts';
 import { projectRoot } from '../../harness/project-root.ts';
+import { temporaryFolder } from '../../harness/temporary-folder.ts';
 
 const SCENARIOS = join(projectRoot, SCENARIO_FOLDER);
 
@@ -112,10 +112,9 @@ describe('node test/conformance/main.ts', () => {
   const run = (...given: string[]): number => runConformance(given, { cwd: folder, print: (line) => lines.push(line) });
 
   beforeEach(() => {
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-conformance-'));
+    folder = temporaryFolder();
     lines = [];
   });
-  afterEach(() => rmSync(folder, { recursive: true }));
 
   it('prints the totals and exits with 0 when all files pass', () => {
     writeFileSync(join(folder, 'b.txt'), 'vote\n----\nVoteWon\n');

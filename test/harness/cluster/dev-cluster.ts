@@ -1,12 +1,12 @@
 import { type ChildProcess, execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { freeDevPort, freePorts } from '../ports.ts';
 import { until } from '../until.ts';
 import { PROGRAM } from './node-process.ts';
+import { temporaryFolder } from '../temporary-folder.ts';
 
 /** The time that a process may take from its start until it serves. */
 const SERVING_LIMIT_MS = 120_000;
@@ -53,7 +53,7 @@ export interface DevCluster extends Started {
 /** Starts `seqsvr dev` and resolves once it serves. */
 export async function startDevCluster(options: DevClusterOptions = {}): Promise<DevCluster> {
   const { flags = [], program = PROGRAM } = options;
-  const folder = options.folder ?? mkdtempSync(join(tmpdir(), 'seqsvr-dev-'));
+  const folder = options.folder ?? temporaryFolder();
   const removeFolder = (): void => {
     if (options.folder === undefined) rmSync(folder, { recursive: true, force: true, maxRetries: 5 });
   };

@@ -5,6 +5,7 @@ import { parseDurationMs } from '../../../src/base/duration.ts';
 import { IS_WINDOWS } from '../platform.ts';
 import { projectRoot } from '../project-root.ts';
 import { until } from '../until.ts';
+import '../compile-cache.ts';
 
 /** The source of `seqsvr` and `seqctl`. */
 export const PROGRAM = join(projectRoot, 'src', 'cli', 'main.ts');

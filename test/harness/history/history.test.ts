@@ -1,9 +1,8 @@
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.ts';
 import { History, loadHistory } from './history.ts';
+import { temporaryFolder } from '../temporary-folder.ts';
 
 describe('History', () => {
   const call = { client: 'w1', call: 'next', uid: 2n ** 64n - 1n, count: 1 } as const;
@@ -42,13 +41,12 @@ describe('History', () => {
   });
 
   it('round-trips through save and loadHistory, including 64-bit values', () => {
-    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-history-'));
+    const folder = temporaryFolder();
     const history = new History();
     history.begin(call).numbers(2n ** 63n - 2n, 2n ** 63n - 1n);
     history.begin({ ...call, call: 'current', count: 0 }).value(2n ** 53n + 1n, false);
     history.begin(call).failed(new SeqError('TIMEOUT', 'late'));
     history.save(join(folder, 'history.jsonl'));
     expect(loadHistory(join(folder, 'history.jsonl'))).to.deep.equal(history.operations);
-    rmSync(folder, { recursive: true });
   });
 });

@@ -1,11 +1,12 @@
-import { chmodSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir, userInfo } from 'node:os';
+import { chmodSync, writeFileSync } from 'node:fs';
+import { userInfo } from 'node:os';
 import { join } from 'node:path';
 import { freePort } from '../ports.ts';
 import { until } from '../until.ts';
 import { findProgram } from './find-program.ts';
 import { GuardedProcess } from './guarded-process.ts';
 import { type SqlAddress, SqlPool } from './sql-pool.ts';
+import { temporaryFolder } from '../temporary-folder.ts';
 
 const START_LIMIT_MS = 30_000;
 
@@ -21,7 +22,7 @@ export interface PgBouncer {
 export async function startPgBouncer(server: SqlAddress): Promise<PgBouncer | undefined> {
   const program = findProgram('pgbouncer');
   if (program === undefined) return undefined;
-  const [folder, port] = [mkdtempSync(join(tmpdir(), 'seqsvr-pgbouncer-')), await freePort()];
+  const [folder, port] = [temporaryFolder(), await freePort()];
   const [configFile, usersFile] = [join(folder, 'pgbouncer.ini'), join(folder, 'users.txt')];
   const config = [
     '[databases]',
@@ -40,7 +41,7 @@ export async function startPgBouncer(server: SqlAddress): Promise<PgBouncer | un
   writeFileSync(configFile, `${config.join('\n')}\n`);
   writeFileSync(usersFile, `"${server.user}" ""\n`);
   const pooler = new GuardedProcess({ program, args: [configFile], logFile: join(folder, 'log') });
-  const stop = () => pooler.stop().finally(() => rmSync(folder, { recursive: true, force: true }));
+  const stop = () => pooler.stop();
   try {
     await using pool = new SqlPool({ ...server, port });
     await until(`PgBouncer answers on port ${port}`, START_LIMIT_MS, () => pool.query('SELECT'));

@@ -1,11 +1,10 @@
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { rmSync } from 'node:fs';
 import { findInstalled, findProgram } from './find-program.ts';
 import { findMySql, startMySql } from './mysql.ts';
 import { type PostgresServer, startPostgresServer } from './postgres.ts';
 import type { Command } from './run.ts';
 import { type Product, type SqlAddress, SqlPool } from './sql-pool.ts';
+import { temporaryFolder } from '../temporary-folder.ts';
 
 export interface SqlServer {
   /** The administrator's login to the empty database `chat`. */
@@ -26,7 +25,7 @@ interface ServerOptions {
 
 /** Starts a database for tests that run on several products. Returns undefined if it is not installed. */
 export async function startSqlServer(product: Product, options: ServerOptions = {}): Promise<SqlServer | undefined> {
-  const folder = mkdtempSync(join(tmpdir(), 'seqsvr-sql-'));
+  const folder = temporaryFolder();
   const remove = (): void => rmSync(folder, { recursive: true, force: true });
   let server: SqlServer | undefined;
   try {

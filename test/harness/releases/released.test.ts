@@ -1,10 +1,10 @@
 import { execFileSync, spawnSync } from 'node:child_process';
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { need } from '../processes/tools.ts';
 import { type ReleasedSource, releasedProgram } from './released.ts';
+import { temporaryFolder } from '../temporary-folder.ts';
 
 describe('releasedProgram', () => {
   let folder: string;
@@ -17,7 +17,7 @@ describe('releasedProgram', () => {
   });
 
   beforeEach(() => {
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-released-'));
+    folder = temporaryFolder();
     repository = join(folder, 'repository');
     cacheFolder = join(folder, 'cache');
     mkdirSync(repository);
@@ -27,10 +27,6 @@ describe('releasedProgram', () => {
     git('-c', 'user.name=a test', '-c', 'user.email=test@example.org', 'commit', '-qm', 'Release');
     commit = git('rev-parse', 'HEAD').trim();
     writeFileSync(join(repository, 'program.txt'), 'changed since');
-  });
-
-  afterEach(() => {
-    rmSync(folder, { recursive: true });
   });
 
   it('builds the release from Git history once and caches it', async () => {

@@ -1,10 +1,10 @@
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect } from 'chai';
 import { skip } from '../../harness/skip.ts';
 import { findUpstream, notFetched } from '../../harness/upstream.ts';
 import { checkHistories } from '../check-histories.ts';
+import { temporaryFolder } from '../../harness/temporary-folder.ts';
 
 /** Spaces in one line, tabs in the next, as in the recorded logs. */
 const WRITE_READ = 'INFO  jepsen.util - 0\t:invoke\t:write\t3\nINFO  jepsen.util - 0   :ok   :write   3\n';
@@ -12,9 +12,8 @@ const WRITE_READ = 'INFO  jepsen.util - 0\t:invoke\t:write\t3\nINFO  jepsen.util
 describe('check-histories', () => {
   let folder = '';
   beforeEach(() => {
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-histories-'));
+    folder = temporaryFolder();
   });
-  afterEach(() => rmSync(folder, { recursive: true }));
 
   function check(files: Readonly<Record<string, string>>): {
     readonly code: number;

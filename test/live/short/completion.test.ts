@@ -1,12 +1,12 @@
 import { execFileSync } from 'node:child_process';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { locate, NOUNS } from '../../../src/cli/command-tree.ts';
 import { completionScript, completionsFor, type CompletionSources } from '../../../src/cli/completion/command.ts';
 import type { ConnectionFlags } from '../../../src/cli/connect/connection.ts';
 import { need } from '../../harness/processes/tools.ts';
+import { temporaryFolder } from '../../harness/temporary-folder.ts';
 
 const asked: string[] = [];
 const SOURCES: CompletionSources = {
@@ -76,20 +76,16 @@ zpty -w shell "source $SCRIPT"
 zpty -w -n shell $'seqctl member remove sto\\t\\n'
 zpty -r shell said $'*RAN*\\n' && print -r -- "$said"
 zpty -d shell`;
-    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-zsh-'));
-    try {
-      const script = join(folder, '_seqctl');
-      writeFileSync(script, completionScript('zsh'));
-      const said = execFileSync('zsh', ['-f', '-c', session], {
-        encoding: 'utf8',
-        timeout: 15_000,
-        env: { ...process.env, SCRIPT: script },
-      });
-      // It asked with the three words that stand there.
-      expect(said).to.include('RAN member remove store-4');
-    } finally {
-      rmSync(folder, { recursive: true });
-    }
+    const folder = temporaryFolder();
+    const script = join(folder, '_seqctl');
+    writeFileSync(script, completionScript('zsh'));
+    const said = execFileSync('zsh', ['-f', '-c', session], {
+      encoding: 'utf8',
+      timeout: 15_000,
+      env: { ...process.env, SCRIPT: script },
+    });
+    // It asked with the three words that stand there.
+    expect(said).to.include('RAN member remove store-4');
   });
 
   it('generates a bash script that fills COMPREPLY from the output of __complete', function () {

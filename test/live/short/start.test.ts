@@ -1,16 +1,16 @@
 import { type ChildProcess, spawn } from 'node:child_process';
-import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { expect } from 'chai';
 import { freePorts } from '../../harness/ports.ts';
 import { projectRoot } from '../../harness/project-root.ts';
+import { temporaryFolder } from '../../harness/temporary-folder.ts';
 
 const MAIN = join(projectRoot, 'src/cli/main.ts');
 
 describe('seqsvr start with config warnings', () => {
-  const folder = mkdtempSync(join(tmpdir(), 'seqsvr-start-'));
+  const folder = temporaryFolder();
   let ports: readonly number[];
   const running = new Set<ChildProcess>();
   before(async () => {
@@ -18,7 +18,6 @@ describe('seqsvr start with config warnings', () => {
   });
   after(async () => {
     for (const child of running) await ended(child, 'SIGKILL');
-    rmSync(folder, { recursive: true });
   });
 
   const storeText = (dataDir: string, more = ''): string =>

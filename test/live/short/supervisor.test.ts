@@ -1,7 +1,6 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { EventEmitter, once } from 'node:events';
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { sleep, systemClock } from '../../../src/base/clock.ts';
@@ -12,6 +11,7 @@ import { layOut } from '../../../src/cli/dev/layout.ts';
 import { Child, type ChildEvent, type ChildSpec, Supervisor } from '../../../src/daemon/supervisor.ts';
 import { run } from '../../harness/fixtures/store.ts';
 import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { temporaryFolder } from '../../harness/temporary-folder.ts';
 
 /** Stands in for a node: ready at once, notes its end; a config file with 'refuse' in it makes it fail instead. */
 const PROGRAM = `
@@ -41,7 +41,7 @@ describe('supervisor', () => {
   let heard: () => void = () => undefined;
 
   beforeEach(() => {
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-supervisor-'));
+    folder = temporaryFolder();
     program = join(folder, 'program.mjs');
     writeFileSync(program, PROGRAM);
     events = [];
@@ -52,7 +52,6 @@ describe('supervisor', () => {
     // Whatever the supervisor believes of them.
     for (const started of processes) started.kill('SIGKILL');
     await supervisor?.stop();
-    rmSync(folder, { recursive: true });
   });
 
   function make(options: { readonly restart: boolean; readonly refusing?: string }): Supervisor {

@@ -1,9 +1,9 @@
-import { appendFileSync, mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { appendFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { addProgress, readProgress } from '../progress.ts';
 import type { RunSummary } from '../summary.ts';
+import { temporaryFolder } from '../../harness/temporary-folder.ts';
 
 describe('the progress file of the simulator', () => {
   let folder: string;
@@ -13,10 +13,9 @@ describe('the progress file of the simulator', () => {
   const seeds = () => readProgress(file).map(({ summary }) => summary.seed);
 
   beforeEach(() => {
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-progress-'));
+    folder = temporaryFolder();
     file = join(folder, 'progress');
   });
-  afterEach(() => rmSync(folder, { recursive: true }));
 
   it('records only the seeds that passed', () => {
     expect(seeds()).to.deep.equal([]);

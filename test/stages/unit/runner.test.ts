@@ -1,5 +1,4 @@
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import type { Counts } from '../../harness/counts.ts';
@@ -11,6 +10,7 @@ import { notesOf, statusOf, tableOf } from '../report.ts';
 import { countsOf, verdictOf } from '../result.ts';
 import { type Runner, runRandomly, runStages } from '../runner.ts';
 import { files, script, type Stage } from '../stage.ts';
+import { temporaryFolder } from '../../harness/temporary-folder.ts';
 
 const PASSED = { passed: 1, failed: 0, skipped: 0, seconds: 60, cpuSeconds: 30 };
 const FAILED = { ...PASSED, failed: 1 };
@@ -37,8 +37,7 @@ describe('countsOf and verdictOf', () => {
 
 describe('the runner', () => {
   let folder: string;
-  beforeEach(() => (folder = mkdtempSync(join(tmpdir(), 'seqsvr-attempts-'))));
-  afterEach(() => rmSync(folder, { recursive: true }));
+  beforeEach(() => (folder = temporaryFolder()));
 
   /** Reads the attempts as a new process would. */
   const status = (stage = STAGE, options = {}) => statusOf(stage, new Attempts(folder), options);
@@ -206,7 +205,7 @@ describe('the runner', () => {
   });
 
   it('skips a job whose program is not installed', async () => {
-    const task = { stage: STAGE, job: script('check:image', { needs: 'no-such-program' }), seed: 1 };
+    const task = { stage: STAGE, job: script('docker', { needs: 'no-such-program' }), seed: 1 };
     const options = { hasLowPriority: false, logFile: join(folder, 'log'), progressFile: '' };
     const result = await runJobProcess(task, { ...options, signal: new AbortController().signal });
     expect(verdictOf(result)).to.equal('skipped');

@@ -123,7 +123,7 @@ describe('the table of stages', () => {
     expect(files.filter(skipsDirectly)).to.deep.equal([]);
   });
 
-  it('runs every *.test.ts in either npm test or test:full', () => {
+  it('runs every *.test.ts in either npm test or the plan full', () => {
     const both = [...PLANS.test, ...PLANS.full].flatMap(jobsOf);
     expect(both).to.have.members(jobs.filter((job) => job.type === 'files' && job.only === undefined));
   });

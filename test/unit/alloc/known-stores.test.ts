@@ -1,8 +1,8 @@
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { KnownStoresFile } from '../../../src/alloc/known-stores.ts';
+import { temporaryFolder } from '../../harness/temporary-folder.ts';
 
 const KNOWN = { clusterId: 'c'.repeat(32), stores: ['a:1', 'b:2'] };
 const withStores = (length: number) => ({ ...KNOWN, stores: Array.from({ length }, (_, index) => `s${index}:1`) });
@@ -13,11 +13,10 @@ describe('KnownStoresFile', () => {
   let file: KnownStoresFile;
 
   beforeEach(() => {
-    dir = mkdtempSync(join(tmpdir(), 'known-stores-'));
+    dir = temporaryFolder();
     path = join(dir, 'stores.json');
     file = new KnownStoresFile(dir);
   });
-  afterEach(() => rmSync(dir, { recursive: true }));
 
   it('creates its folder with the first write, and the next process reads the stores back', async () => {
     const folder = join(dir, 'not', 'yet');

@@ -1,12 +1,12 @@
 import fs from 'node:fs';
 import { syncBuiltinESMExports } from 'node:module';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { createFileSync, replaceFileSync, writeFileDurably } from '../../../src/base/durable-file.ts';
 import { messageOf } from '../../../src/base/errors.ts';
 import { expectMode, onPlatform } from '../../harness/platform.ts';
 import { leftUnsynced, onEachSync } from '../../harness/sync-record.ts';
+import { temporaryFolder } from '../../harness/temporary-folder.ts';
 
 describe('durable files', () => {
   const { fsyncSync, linkSync, renameSync, writeFileSync } = fs;
@@ -16,14 +16,13 @@ describe('durable files', () => {
   const contents = (): string[] => fs.readdirSync(folder).map((name) => fs.readFileSync(join(folder, name), 'utf8'));
 
   beforeEach(() => {
-    folder = fs.mkdtempSync(join(tmpdir(), 'seqsvr-durable-'));
+    folder = temporaryFolder();
     path = join(folder, 'file');
   });
   afterEach(() => {
     Object.assign(fs, { fsyncSync, linkSync, renameSync, writeFileSync });
     Object.assign(fs.promises, { rename });
     syncBuiltinESMExports();
-    fs.rmSync(folder, { recursive: true });
   });
 
   it('are synced with their directory, and do not inherit the mode of a leftover', async () => {

@@ -1,10 +1,10 @@
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { SeqError, refusalOf } from '../../../src/base/errors.ts';
 import { decodeChunks, decodeText, readTextFile } from '../../../src/base/text-file.ts';
 import { Readable } from 'node:stream';
+import { temporaryFolder } from '../../harness/temporary-folder.ts';
 
 const TEXT = 'uid,seq\n42,5000 für 張\n\n7,1\n';
 const utf16 = (text: string): Buffer => Buffer.from(text, 'utf16le');
@@ -88,17 +88,13 @@ describe('text file decoding', () => {
   });
 
   it('throws INVALID_ARGUMENT with the path and purpose if readTextFile() cannot read a file', () => {
-    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-text-'));
-    try {
-      const path = join(folder, 'a.txt');
-      writeFileSync(path, utf16('\uFEFFa\r\n'));
-      expect(readTextFile(path)).to.equal('a\n');
-      expect(() => readTextFile(folder, 'token file'))
-        .to.throw(SeqError, `the token file '${folder}' cannot be read`)
-        .with.property('code', 'INVALID_ARGUMENT');
-    } finally {
-      rmSync(folder, { recursive: true });
-    }
+    const folder = temporaryFolder();
+    const path = join(folder, 'a.txt');
+    writeFileSync(path, utf16('\uFEFFa\r\n'));
+    expect(readTextFile(path)).to.equal('a\n');
+    expect(() => readTextFile(folder, 'token file'))
+      .to.throw(SeqError, `the token file '${folder}' cannot be read`)
+      .with.property('code', 'INVALID_ARGUMENT');
   });
 });
 

@@ -1,7 +1,5 @@
 import { existsSync, readFileSync } from 'node:fs';
-import { mkdtemp, rm } from 'node:fs/promises';
 import { connect } from 'node:net';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { DEFAULT_ADVANCE_LIMITS } from '../../../src/alloc/api/limits.ts';
@@ -29,6 +27,7 @@ import { readPage, type Shown } from '../../harness/interfaces/metrics-page.ts';
 import { eventually } from '../../harness/until.ts';
 import { VirtualClock } from '../../harness/virtual-clock.ts';
 import { creating } from '../../harness/fixtures/creating.ts';
+import { temporaryFolder } from '../../harness/temporary-folder.ts';
 
 /** A context whose log remembers where the admin port is. */
 class TestContext implements ProcessContext {
@@ -122,7 +121,7 @@ describe('a node with an admin port', () => {
     let alloc: Running;
 
     before(async () => {
-      folder = await mkdtemp(join(tmpdir(), 'seqsvr-admin-'));
+      folder = temporaryFolder();
       [storePeerPort = 0] = await freePorts(1);
       store = await serveStore(
         { ...storeConfig(join(folder, 'data')), peerListen: `127.0.0.1:${storePeerPort}` },
@@ -142,7 +141,6 @@ describe('a node with an admin port', () => {
     after(async () => {
       await alloc.stop();
       await store.stop();
-      await rm(folder, { recursive: true });
     });
 
     it('lists each passed check in /readyz?verbose', async () => {

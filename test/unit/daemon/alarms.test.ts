@@ -1,10 +1,10 @@
-import { chmodSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { chmodSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { bytesIn, DiskMonitor, DISK_CHECK_EVERY_MS, storeAlarms } from '../../../src/daemon/alarms.ts';
 import { ActiveAlarms } from '../../../src/model/alarms.ts';
 import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { temporaryFolder } from '../../harness/temporary-folder.ts';
 
 const GIB = 1_073_741_824;
 
@@ -55,19 +55,15 @@ describe('DiskMonitor', () => {
   });
 
   it('bytesIn sums file sizes recursively, and returns 0 for a missing folder', async () => {
-    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-disk-'));
-    try {
-      mkdirSync(join(folder, 'db'));
-      writeFileSync(join(folder, 'a'), '123');
-      writeFileSync(join(folder, 'db', 'b'), '4567');
-      expect([await bytesIn(folder), await bytesIn(join(folder, 'none'))]).to.deep.equal([7, 0]);
-    } finally {
-      rmSync(folder, { recursive: true });
-    }
+    const folder = temporaryFolder();
+    mkdirSync(join(folder, 'db'));
+    writeFileSync(join(folder, 'a'), '123');
+    writeFileSync(join(folder, 'db', 'b'), '4567');
+    expect([await bytesIn(folder), await bytesIn(join(folder, 'none'))]).to.deep.equal([7, 0]);
   });
 
   it('bytesIn skips an unreadable subfolder such as lost+found', async function () {
-    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-disk-watch-'));
+    const folder = temporaryFolder();
     const isRoot = process.getuid?.() === 0;
     try {
       writeFileSync(join(folder, 'a'), '123');
@@ -79,7 +75,6 @@ describe('DiskMonitor', () => {
     } finally {
       if (isRoot) process.seteuid?.(0);
       chmodSync(join(folder, 'lost+found'), 0o700);
-      rmSync(folder, { recursive: true });
     }
   });
 });

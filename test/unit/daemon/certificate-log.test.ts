@@ -9,15 +9,14 @@ import { REJECTION_PERIOD_MS, REJECTIONS_MAX } from '../../../src/daemon/certifi
 import { nodeSecurity } from '../../../src/daemon/security.ts';
 import { RELOAD_EVERY_MS } from '../../../src/daemon/tls-files.ts';
 import { lifetimeOf } from '../../../src/rpc/auth/expiry.ts';
-import { makeScratch } from '../../harness/scratch.ts';
 import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { temporaryFolder } from '../../harness/temporary-folder.ts';
 
 const DAY_MS = 86_400_000;
 
 describe('the certificates that a running node announces', () => {
-  let scratch: ReturnType<typeof makeScratch>;
-  before(() => void (scratch = makeScratch('certificate-log')));
-  after(() => scratch.dispose());
+  let scratch: string;
+  before(() => void (scratch = temporaryFolder({ isInProject: true })));
 
   async function start({ days = 365, caDays = 3_650, startDay = 0, otherCaDays = 3_650 }) {
     const clock = new VirtualClock();
@@ -33,7 +32,7 @@ describe('the certificates that a running node announces', () => {
       ['cert', own.cert],
       ['key', own.key],
     ] as const)
-      writeFileSync((tls[part] = join(scratch.folder, part)), text);
+      writeFileSync((tls[part] = join(scratch, part)), text);
     const warned: string[] = [];
     const log = {
       component: () => log,

@@ -1,5 +1,4 @@
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { KnownStoresFile } from '../../../src/alloc/known-stores.ts';
@@ -14,6 +13,7 @@ import type { Transport } from '../../../src/rpc/transport.ts';
 import type { Log } from '../../../src/telemetry/log.ts';
 import { untilTrue } from '../../harness/until.ts';
 import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { temporaryFolder } from '../../harness/temporary-folder.ts';
 
 interface Start {
   readonly listen?: string;
@@ -73,8 +73,7 @@ const OUTAGES: readonly (readonly [string, OthersAt, waitMs: number])[] = [
 
 describe('outlastDnsCaches for an AllocSvr', () => {
   let dataDir: string;
-  beforeEach(() => void (dataDir = mkdtempSync(join(tmpdir(), 'seqsvr-dns-'))));
-  afterEach(() => rmSync(dataDir, { recursive: true }));
+  beforeEach(() => void (dataDir = temporaryFolder()));
 
   for (const [title, start, waits] of STARTS) {
     it(`${waits ? 'waits for DNS caches' : 'joins immediately'} when it starts ${title}`, async () => {

@@ -1,5 +1,4 @@
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { systemClock } from '../../../src/base/clock.ts';
@@ -19,6 +18,7 @@ import { createLog } from '../../../src/telemetry/log.ts';
 import { ca, DAY_MS, leaf, nowMs, today } from '../../harness/fixtures/certificates.ts';
 import { freePorts } from '../../harness/ports.ts';
 import { creating } from '../../harness/fixtures/creating.ts';
+import { temporaryFolder } from '../../harness/temporary-folder.ts';
 
 describe("gRPC health on a node's own port", function () {
   this.timeout(30_000);
@@ -30,11 +30,10 @@ describe("gRPC health on a node's own port", function () {
   const running: Running[] = [];
   let folder: string;
   beforeEach(() => {
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-expired-'));
+    folder = temporaryFolder();
   });
   afterEach(async () => {
     for (const node of running.splice(0).reverse()) await node.stop();
-    rmSync(folder, { recursive: true });
   });
 
   for (const expired of ['store', 'alloc'])

@@ -1,11 +1,11 @@
 import { spawnSync } from 'node:child_process';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { type NotedAlloc, ProcessNote } from '../../../src/daemon/process-note.ts';
 import { parseAllocId, parseIncarnation } from '../../../src/model/ids.ts';
 import { skip } from '../../harness/skip.ts';
+import { temporaryFolder } from '../../harness/temporary-folder.ts';
 
 const ALLOC: NotedAlloc = {
   allocId: parseAllocId('alloc-1'),
@@ -43,12 +43,11 @@ describe('ProcessNote', () => {
     if (process.platform !== 'linux') skip(this, 'a proof of death needs Linux');
   });
   beforeEach(() => {
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-note-'));
+    folder = temporaryFolder();
     note = new ProcessNote({ folder, name: 'alloc-1' });
     note.write(ALLOC);
     edit(PID, String(spawnSync('true').pid));
   });
-  afterEach(() => rmSync(folder, { recursive: true, force: true }));
 
   // Checks rule 27.
   it('proves the death of a process that has exited, until it is removed', () => {

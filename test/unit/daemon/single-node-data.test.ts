@@ -4,8 +4,8 @@ import { expect } from 'chai';
 import { readLastRunMs, removeLastRun, requireSoleMember } from '../../../src/daemon/single-node-data.ts';
 import type { OpenedStorage } from '../../../src/store/storage/raft-storage.ts';
 import { INIT, MEMBER, TestReplica } from '../../harness/fixtures/store.ts';
-import { makeScratch } from '../../harness/scratch.ts';
 import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { temporaryFolder } from '../../harness/temporary-folder.ts';
 
 describe('the data of a single node', () => {
   it('is refused if it belongs to several stores', () => {
@@ -20,25 +20,16 @@ describe('the data of a single node', () => {
   });
 
   it('takes its age from last-run, unless that is missing, damaged or in the future', async () => {
-    const [scratch, clock] = [makeScratch('last-run'), new VirtualClock()];
-    const path = join(scratch.folder, 'last-run');
+    const [scratch, clock] = [temporaryFolder({ isInProject: true }), new VirtualClock()];
+    const path = join(scratch, 'last-run');
     const ageWith = async (text?: string): Promise<number> => {
       if (text !== undefined) writeFileSync(path, text);
-      return clock.wallMs() - (await readLastRunMs(scratch.folder, clock));
+      return clock.wallMs() - (await readLastRunMs(scratch, clock));
     };
     const dated = (ageMs: number): string => `${new Date(clock.wallMs() - ageMs).toISOString()}\n`;
-    try {
-      const ages = [
-        await ageWith(),
-        await ageWith('1'),
-        await ageWith(dated(-60_000)),
-        await ageWith(dated(3_630_000)),
-      ];
-      expect(ages).to.deep.equal([0, 0, 0, 3_600_000]);
-      await removeLastRun(scratch.folder);
-      expect(existsSync(path)).to.equal(false);
-    } finally {
-      scratch.dispose();
-    }
+    const ages = [await ageWith(), await ageWith('1'), await ageWith(dated(-60_000)), await ageWith(dated(3_630_000))];
+    expect(ages).to.deep.equal([0, 0, 0, 3_600_000]);
+    await removeLastRun(scratch);
+    expect(existsSync(path)).to.equal(false);
   });
 });

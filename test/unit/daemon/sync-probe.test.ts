@@ -1,10 +1,10 @@
-import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { SYNC_PROBE_EVERY_MS, SyncProbe } from '../../../src/daemon/sync-probe.ts';
 import { eventually } from '../../harness/until.ts';
 import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { temporaryFolder } from '../../harness/temporary-folder.ts';
 
 describe('SyncProbe', () => {
   it('reports a hung sync until a later one is fast, and starts no other meanwhile', async () => {
@@ -23,7 +23,7 @@ describe('SyncProbe', () => {
   });
 
   it('touches a file without an extension, and does not create it again in an emptied directory', async () => {
-    const [clock, dataDir] = [new VirtualClock(), mkdtempSync(join(tmpdir(), 'seqsvr-probe-'))];
+    const [clock, dataDir] = [new VirtualClock(), temporaryFolder()];
     const probe = new SyncProbe({ clock, dataDir, onFatal: () => expect.fail() });
     // The age of a running sync grows with the clock, and the duration of a finished one does not.
     const namesAfterSync = async (): Promise<string[]> => {
@@ -35,13 +35,9 @@ describe('SyncProbe', () => {
       });
       return readdirSync(dataDir);
     };
-    try {
-      expect(await namesAfterSync()).to.deep.equal(['sync-probe']);
-      rmSync(join(dataDir, 'sync-probe'));
-      expect(await namesAfterSync()).to.deep.equal([]);
-    } finally {
-      rmSync(dataDir, { recursive: true });
-    }
+    expect(await namesAfterSync()).to.deep.equal(['sync-probe']);
+    rmSync(join(dataDir, 'sync-probe'));
+    expect(await namesAfterSync()).to.deep.equal([]);
   });
 
   for (const [code, fatalCount] of [

@@ -1,6 +1,5 @@
-import { mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { writeFile } from 'node:fs/promises';
 import { request } from 'node:https';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { systemClock as clock } from '../../../src/base/clock.ts';
@@ -28,6 +27,7 @@ import { freePorts } from '../../harness/ports.ts';
 import { startGateway } from '../gateway/role.ts';
 import { errorOf } from '../rpc/fixture.ts';
 import { creating } from '../../harness/fixtures/creating.ts';
+import { temporaryFolder } from '../../harness/temporary-folder.ts';
 
 const validity = { fromMs: Date.now() - 60_000, toMs: Date.now() + 30 * 86_400_000 };
 const roots = {
@@ -102,7 +102,7 @@ describe('a cluster with TLS', function () {
   }
 
   before(async () => {
-    folder = await mkdtemp(join(tmpdir(), 'seqsvr-tls-'));
+    folder = temporaryFolder();
     const ports = await freePorts(9);
     [stores, peers] = [ports.slice(0, 3), ports.slice(3, 6)];
     adminPort = ports[6] ?? 0;
@@ -123,7 +123,6 @@ describe('a cluster with TLS', function () {
   });
   after(async () => {
     for (const node of running) await node.stop();
-    await rm(folder, { recursive: true });
   });
 
   const connect = (own: KeyedCertificate | undefined): SeqClient =>

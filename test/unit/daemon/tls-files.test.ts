@@ -1,5 +1,4 @@
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.ts';
@@ -8,12 +7,12 @@ import { type KeyedCertificate, makeCa, makeLeaf } from '../../../src/cli/cert/x
 import { watchTlsFiles, RELOAD_EVERY_MS, requireTls } from '../../../src/daemon/tls-files.ts';
 import type { Log } from '../../../src/telemetry/log.ts';
 import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { temporaryFolder } from '../../harness/temporary-folder.ts';
 
 const DAY_MS = 86_400_000;
 
 describe('the certificate files of a node', () => {
-  const folder = mkdtempSync(join(tmpdir(), 'seqsvr-files-'));
-  after(() => rmSync(folder, { recursive: true }));
+  const folder = temporaryFolder();
   const files = { ca: join(folder, 'ca'), cert: join(folder, 'crt'), key: join(folder, 'key') };
 
   let clock: VirtualClock;

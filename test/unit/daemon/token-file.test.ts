@@ -1,6 +1,5 @@
 import { createHash } from 'node:crypto';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import {
@@ -14,6 +13,7 @@ import {
 } from '../../../src/daemon/token-file.ts';
 import type { Log } from '../../../src/telemetry/log.ts';
 import { VirtualClock } from '../../harness/virtual-clock.ts';
+import { temporaryFolder } from '../../harness/temporary-folder.ts';
 
 const hashOf = (token: string): string => createHash('sha256').update(token).digest('hex');
 const line = (token: string, who = 'client bob'): string => `${hashOf(token)} ${who}\n`;
@@ -82,8 +82,7 @@ describe('a token file', () => {
 
   describe('that changes', () => {
     let folder: string;
-    beforeEach(() => (folder = mkdtempSync(join(tmpdir(), 'seqsvr-tokens-'))));
-    afterEach(() => rmSync(folder, { recursive: true }));
+    beforeEach(() => (folder = temporaryFolder()));
 
     /** Starts with the tokens 'one' and 'two'. `put` replaces the file, or deletes it. */
     function watch() {
@@ -130,9 +129,8 @@ describe('a token file', () => {
 
 describe('readToken', () => {
   const TOKEN = 'Secret-token.of~bob+/==';
-  const folder = mkdtempSync(join(tmpdir(), 'seqsvr-token-'));
+  const folder = temporaryFolder();
   const file = join(folder, 'token');
-  after(() => rmSync(folder, { recursive: true }));
 
   for (const [how, bytes] of [
     ['with no other text', TOKEN],

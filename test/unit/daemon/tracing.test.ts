@@ -1,7 +1,5 @@
 import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
-import { mkdtemp, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { context as contexts, SpanKind, trace } from '@opentelemetry/api';
 import {
@@ -27,6 +25,7 @@ import type { Log } from '../../../src/telemetry/log.ts';
 import { freePorts } from '../../harness/ports.ts';
 import { projectRoot } from '../../harness/project-root.ts';
 import { creating } from '../../harness/fixtures/creating.ts';
+import { temporaryFolder } from '../../harness/temporary-folder.ts';
 
 const UID = 123_456_789n;
 const SPANS_LIMIT_MS = 20_000;
@@ -62,7 +61,7 @@ describe('tracing spans', function () {
       sampler: new AlwaysOnSampler(),
       spanProcessors: [new SimpleSpanProcessor(exporter), breaks],
     }).register();
-    folder = await mkdtemp(join(tmpdir(), 'seqsvr-spans-'));
+    folder = temporaryFolder();
     const [peer, store, alloc] = await freePorts(3);
     const context: ProcessContext = {
       clock,
@@ -93,7 +92,6 @@ describe('tracing spans', function () {
     for (const node of running) await node.stop();
     trace.disable();
     contexts.disable();
-    await rm(folder, { recursive: true });
   });
 
   /** Runs `calls` within a span of the application, and gives the spans of that trace once `isWhole`. */

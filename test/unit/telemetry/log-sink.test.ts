@@ -1,9 +1,9 @@
-import fs, { closeSync, mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs';
+import fs, { closeSync, openSync, readFileSync } from 'node:fs';
 import { syncBuiltinESMExports } from 'node:module';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { LogSink } from '../../../src/telemetry/log.ts';
+import { temporaryFolder } from '../../harness/temporary-folder.ts';
 
 describe('LogSink', () => {
   const realWrite = fs.writeSync;
@@ -18,7 +18,7 @@ describe('LogSink', () => {
   let sink: LogSink;
 
   beforeEach(() => {
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-log-sink-'));
+    folder = temporaryFolder();
     fd = openSync(join(folder, 'log'), 'a');
     lost = [];
     sink = new LogSink({ fd, onLost: (count) => lost.push(count) });
@@ -27,7 +27,6 @@ describe('LogSink', () => {
   afterEach(() => {
     writeWith(realWrite);
     closeSync(fd);
-    rmSync(folder, { recursive: true });
   });
 
   const content = (): string => readFileSync(join(folder, 'log'), 'utf8');

@@ -1,11 +1,11 @@
-import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { sealedFrom, SectionCounters } from '../../../../src/alloc/counters/counters.ts';
 import { CountersFile } from '../../../../src/alloc/handoff/counters-file.ts';
 import type { AllocId, Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.ts';
 import { onEachSync } from '../../../harness/sync-record.ts';
+import { temporaryFolder } from '../../../harness/temporary-folder.ts';
 
 const CLUSTER = 'c'.repeat(32);
 const UID_COUNT = 2500;
@@ -40,12 +40,11 @@ describe('CountersFile', () => {
   };
 
   beforeEach(() => {
-    dir = mkdtempSync(join(tmpdir(), 'seqsvr-counters-'));
+    dir = temporaryFolder();
     folder = join(dir, 'new', 'folder');
     path = join(folder, 'counters');
     file = new CountersFile(folder, 'a' as AllocId);
   });
-  afterEach(() => rmSync(dir, { recursive: true }));
 
   it('round-trips the reader holds of each section', async () => {
     const tracked = [

@@ -1,6 +1,5 @@
 import { X509Certificate } from 'node:crypto';
-import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { createCa, createLeaf, inspectCerts, type LeafArgs, certificateRow } from '../../../../src/cli/cert/command.ts';
@@ -8,12 +7,12 @@ import { runProgram } from '../../../../src/cli/program.ts';
 import { principalOfAltNames } from '../../../../src/rpc/auth/access.ts';
 import { expectMode } from '../../../harness/platform.ts';
 import { errorOf } from '../../rpc/fixture.ts';
+import { temporaryFolder } from '../../../harness/temporary-folder.ts';
 
 const DAY_MS = 86_400_000;
 
 describe('seqctl cert', () => {
-  const folder = mkdtempSync(join(tmpdir(), 'seqsvr-cert-'));
-  after(() => rmSync(folder, { recursive: true }));
+  const folder = temporaryFolder();
   const said = { out: '', talk: '' };
   const output = {
     out: (text: string) => void (said.out += text),

@@ -1,6 +1,5 @@
 import { execFileSync, spawnSync } from 'node:child_process';
-import { existsSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { existsSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { createLeaf, inspectCerts, type LeafArgs } from '../../../../src/cli/cert/command.ts';
@@ -10,6 +9,7 @@ import { usableMaterial } from '../../../../src/rpc/auth/tls-material.ts';
 import { TlsIdentity } from '../../../../src/rpc/auth/tls.ts';
 import { errorOf } from '../../rpc/fixture.ts';
 import { skip } from '../../../harness/skip.ts';
+import { temporaryFolder } from '../../../harness/temporary-folder.ts';
 
 interface Made {
   readonly subject?: string;
@@ -23,8 +23,7 @@ interface Made {
 const NEW_KEY = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-pkeyopt', 'ec_param_enc:named_curve'];
 
 describe('seqctl cert with an external CA', () => {
-  const folder = mkdtempSync(join(tmpdir(), 'seqsvr-foreign-'));
-  after(() => rmSync(folder, { recursive: true }));
+  const folder = temporaryFolder();
   before(function () {
     if (spawnSync('openssl', ['version']).error !== undefined) skip(this, 'openssl is not installed');
   });

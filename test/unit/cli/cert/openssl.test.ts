@@ -1,7 +1,6 @@
 import { execFileSync, spawnSync } from 'node:child_process';
 import { X509Certificate } from 'node:crypto';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { systemRandom as random } from '../../../../src/base/random.ts';
@@ -11,12 +10,12 @@ import { readPemFile } from '../../../../src/daemon/tls-files.ts';
 import { DAY_MS, nowMs } from '../../../harness/fixtures/certificates.ts';
 import { errorOf } from '../../rpc/fixture.ts';
 import { skip } from '../../../harness/skip.ts';
+import { temporaryFolder } from '../../../harness/temporary-folder.ts';
 
 const validity = { fromMs: nowMs - DAY_MS, toMs: nowMs + DAY_MS };
 
 describe('certificate interoperability with OpenSSL', () => {
-  const folder = mkdtempSync(join(tmpdir(), 'seqsvr-openssl-'));
-  after(() => rmSync(folder, { recursive: true }));
+  const folder = temporaryFolder();
   before(function () {
     if (spawnSync('openssl', ['version']).error === undefined) return;
     skip(this, 'openssl is not installed');

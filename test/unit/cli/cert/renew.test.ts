@@ -7,7 +7,7 @@ import * as x509 from '@peculiar/x509';
 import { expect } from 'chai';
 import { daysOf } from '../../../../src/cli/cert/lifetime.ts';
 import { runProgram } from '../../../../src/cli/program.ts';
-import { makeScratch } from '../../../harness/scratch.ts';
+import { temporaryFolder } from '../../../harness/temporary-folder.ts';
 
 const STORE = 'nodes/tls/store-1/store-1';
 const PEER = 'nodes/tls/store-1/peers/store-1';
@@ -15,8 +15,8 @@ const ADMIN = 'nodes/tls/admin/admin';
 const CALLERS = 'nodes/tls/roots/callers';
 
 describe('seqctl cert renew', () => {
-  let scratch: ReturnType<typeof makeScratch>;
-  const at = (path: string): string => join(scratch.folder, path);
+  let scratch: string;
+  const at = (path: string): string => join(scratch, path);
   const read = (name: string) => new X509Certificate(readFileSync(at(`${name}.crt`)));
 
   /** A word that begins with @ is a path in the scratch folder. Returns the messages. */
@@ -29,10 +29,9 @@ describe('seqctl cert renew', () => {
   }
 
   beforeEach(async () => {
-    scratch = makeScratch('renew');
+    scratch = temporaryFolder({ isInProject: true });
     await seqctl('init --hosts seq.example --tls --days 40 --out @nodes');
   });
-  afterEach(() => scratch.dispose());
 
   it('keeps names, uses, issuer, lifetime and file mode, and replaces the keys', async () => {
     const factsOf = (name: string) => {

@@ -1,11 +1,11 @@
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { configCheck, configSchema, configShow } from '../../../../src/cli/config/command.ts';
 import { examineConfig } from '../../../../src/config/config.ts';
 import { configJsonSchema, REDACTED, settingsOf } from '../../../../src/config/reference.ts';
 import { CONFIG_SCHEMAS } from '../../../../src/config/schema.ts';
+import { temporaryFolder } from '../../../harness/temporary-folder.ts';
 
 const ALLOC =
   'role: alloc\nname: b\nlisten: 127.0.0.1:3\n' +
@@ -20,8 +20,7 @@ function heard() {
 }
 
 describe('seqctl config', () => {
-  const folder = mkdtempSync(join(tmpdir(), 'seqsvr-config-'));
-  after(() => rmSync(folder, { recursive: true }));
+  const folder = temporaryFolder();
   const write = (name: string, text: string): string => {
     writeFileSync(join(folder, name), text);
     return join(folder, name);

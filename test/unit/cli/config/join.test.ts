@@ -1,5 +1,4 @@
-import { chmodSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { chmodSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { parse } from 'yaml';
@@ -9,6 +8,7 @@ import { configJoin, joinOrWarn } from '../../../../src/cli/config/join.ts';
 import { initFiles } from '../../../../src/cli/init/configs.ts';
 import { loadConfig, parseConfig } from '../../../../src/config/config.ts';
 import { expectMode, symlinkOrSkip } from '../../../harness/platform.ts';
+import { temporaryFolder } from '../../../harness/temporary-folder.ts';
 
 const OPTIONS = { ...parseLayout({ hosts: '::1' }), clusterId: '01'.repeat(16), dataRoot: '/data', insecure: false };
 const [STORE = '', ALLOC = ''] = initFiles(OPTIONS).map(({ text }) => text);
@@ -20,11 +20,10 @@ describe('config join', () => {
   const run = (path = file): Promise<number> => configJoin(path, 'table', SILENT);
 
   beforeEach(() => {
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-join-'));
+    folder = temporaryFolder();
     file = join(folder, 'store.yaml');
     writeFileSync(file, STORE);
   });
-  afterEach(() => rmSync(folder, { recursive: true }));
 
   for (const [spelling, content] of Object.entries({
     'the output of init': STORE,

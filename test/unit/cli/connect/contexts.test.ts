@@ -1,6 +1,6 @@
 import { spawnSync } from 'node:child_process';
-import { chmodSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { homedir, tmpdir } from 'node:os';
+import { chmodSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { homedir } from 'node:os';
 import { join, relative } from 'node:path';
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.ts';
@@ -17,6 +17,7 @@ import {
 } from '../../../../src/cli/connect/contexts.ts';
 import { expectMode } from '../../../harness/platform.ts';
 import { skip } from '../../../harness/skip.ts';
+import { temporaryFolder } from '../../../harness/temporary-folder.ts';
 
 describe('contexts', () => {
   let home: string;
@@ -27,10 +28,9 @@ describe('contexts', () => {
   };
 
   beforeEach(() => {
-    home = mkdtempSync(join(tmpdir(), 'seqsvr-contexts-'));
+    home = temporaryFolder();
     environment = { XDG_CONFIG_HOME: home };
   });
-  afterEach(() => rmSync(home, { recursive: true }));
 
   it('contextFile uses XDG_CONFIG_HOME unless it is relative or empty', () => {
     expect(contextFile(environment)).to.equal(join(home, 'seqsvr', 'config.yaml'));

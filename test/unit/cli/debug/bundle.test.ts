@@ -1,8 +1,7 @@
 import { execFileSync } from 'node:child_process';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { expect } from 'chai';
@@ -13,6 +12,7 @@ import type { Probes } from '../../../../src/cli/doctor/probes.ts';
 import { ca, leaf } from '../../../harness/fixtures/certificates.ts';
 import { expectMode } from '../../../harness/platform.ts';
 import { need } from '../../../harness/processes/tools.ts';
+import { temporaryFolder } from '../../../harness/temporary-folder.ts';
 
 const PROBES: Probes = {
   clock: systemClock,
@@ -24,8 +24,7 @@ const PROBES: Probes = {
 };
 
 describe('debug bundle', () => {
-  const folder = mkdtempSync(join(tmpdir(), 'seqsvr-bundle-'));
-  after(() => rmSync(folder, { recursive: true }));
+  const folder = temporaryFolder();
   const file = (name: string, text: string): string => {
     writeFileSync(join(folder, name), text);
     return join(folder, name);

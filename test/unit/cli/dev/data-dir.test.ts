@@ -1,18 +1,17 @@
 import { spawnSync } from 'node:child_process';
-import { chmodSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import { chmodSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.ts';
 import { checkDataDir, makeFolder, withPathErrors } from '../../../../src/cli/dev/data-dir.ts';
 import { IS_WINDOWS, symlinkOrSkip } from '../../../harness/platform.ts';
 import { skip } from '../../../harness/skip.ts';
+import { temporaryFolder } from '../../../harness/temporary-folder.ts';
 
 describe('data directory of seqsvr dev', () => {
   let root = '';
-  beforeEach(() => (root = mkdtempSync(join(tmpdir(), 'seqsvr-dev-data-'))));
-  afterEach(() => rmSync(root, { recursive: true }));
+  beforeEach(() => (root = temporaryFolder()));
 
   function refusalOf(use: () => unknown): string {
     try {

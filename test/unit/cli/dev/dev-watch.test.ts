@@ -1,20 +1,19 @@
-import { closeSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync, writeSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { closeSync, mkdirSync, readFileSync, rmSync, writeFileSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { CHECK_EVERY_MS, watchDataDir } from '../../../../src/cli/dev/data-dir.ts';
 import { PidFile } from '../../../../src/cli/dev/pid-file.ts';
 import { rotateLog, LOG_BYTES_MAX, openLog } from '../../../../src/daemon/supervisor.ts';
 import { VirtualClock } from '../../../harness/virtual-clock.ts';
+import { temporaryFolder } from '../../../harness/temporary-folder.ts';
 
 describe('the data folder of a running dev cluster', () => {
   let folder: string;
   let log: string;
   beforeEach(() => {
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-dev-watch-'));
+    folder = temporaryFolder();
     log = join(folder, 'a.log');
   });
-  afterEach(() => rmSync(folder, { recursive: true, force: true }));
 
   it('watchDataDir rotates an open log above LOG_BYTES_MAX without losing the last lines', async () => {
     const clock = new VirtualClock();

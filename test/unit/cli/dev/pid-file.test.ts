@@ -1,12 +1,12 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.ts';
 import { isAlive, identityOf, PidFile } from '../../../../src/cli/dev/pid-file.ts';
 import { skip } from '../../../harness/skip.ts';
+import { temporaryFolder } from '../../../harness/temporary-folder.ts';
 
 describe('pid file', () => {
   let folder = '';
@@ -28,7 +28,7 @@ describe('pid file', () => {
   }
 
   beforeEach(() => {
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-pid-'));
+    folder = temporaryFolder();
     path = join(folder, 'pid');
   });
   afterEach(async () => {
@@ -36,7 +36,6 @@ describe('pid file', () => {
       child.kill('SIGKILL');
       if (child.exitCode === null && child.signalCode === null) await once(child, 'exit');
     }
-    rmSync(folder, { recursive: true });
   });
 
   it("throws with the holder's pid while that process is alive", () => {

@@ -1,5 +1,4 @@
-import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { systemClock } from '../../../../src/base/clock.ts';
@@ -12,6 +11,7 @@ import { softLimitIn } from '../../../../src/rpc/server/file-limit.ts';
 import { CHRONY_SLEW_PPM, type TimeDaemon } from '../../../../src/cli/doctor/time-daemon.ts';
 import { parseConfig } from '../../../../src/config/config.ts';
 import { DEFAULT_LEASE_TERMS, type LeaseTerms } from '../../../../src/model/lease.ts';
+import { temporaryFolder } from '../../../harness/temporary-folder.ts';
 
 const ROOM = { freeBytes: 2 ** 40, sizeBytes: 2 ** 41, isMemory: false };
 const PROBES: Probes = {
@@ -156,8 +156,7 @@ describe('doctor', () => {
   });
 
   describe('on a machine', () => {
-    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-doctor-'));
-    after(() => rmSync(folder, { recursive: true }));
+    const folder = temporaryFolder();
     const none = { config: undefined, folder: undefined, endpoints: [] };
 
     it('measures real fsync times, and leaves no file behind', async () => {

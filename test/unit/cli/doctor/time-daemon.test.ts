@@ -1,13 +1,12 @@
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect } from 'chai';
 import { CHRONY_SLEW_PPM, findTimeDaemon } from '../../../../src/cli/doctor/time-daemon.ts';
+import { temporaryFolder } from '../../../harness/temporary-folder.ts';
 
 describe('findTimeDaemon', () => {
   let root: string;
-  beforeEach(() => (root = mkdtempSync(join(tmpdir(), 'seqsvr-time-daemon-'))));
-  afterEach(() => rmSync(root, { recursive: true }));
+  beforeEach(() => (root = temporaryFolder()));
 
   const put = (files: Readonly<Record<string, string>>): void => {
     for (const [path, text] of Object.entries(files)) {

@@ -1,5 +1,4 @@
-import { chmodSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { chmodSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { systemClock } from '../../../../src/base/clock.ts';
@@ -10,6 +9,7 @@ import type { Probes } from '../../../../src/cli/doctor/probes.ts';
 import { checkTlsSetup, type TlsTexts, type TlsSetup } from '../../../../src/cli/doctor/tls.ts';
 import { ca, DAY_MS, leaf, nowMs, strangers } from '../../../harness/fixtures/certificates.ts';
 import { IS_WINDOWS } from '../../../harness/platform.ts';
+import { temporaryFolder } from '../../../harness/temporary-folder.ts';
 
 const USE: TlsSetup = { key: 'tls', files: { ca: '' }, owner: { role: 'alloc', name: 'a1' }, host: '127.0.0.1' };
 const lasting = (days: number) => ({ validity: { fromMs: nowMs - DAY_MS, toMs: nowMs + days * DAY_MS + 60_000 } });
@@ -86,32 +86,28 @@ describe('the TLS checks of doctor', () => {
   });
 
   it("reports problems with a config's TLS files by config key, never by path", async () => {
-    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-hidden-'));
+    const folder = temporaryFolder();
     const write = (name: string, text: string, mode = 0o600): string => {
       writeFileSync(join(folder, name), text, { mode });
       chmodSync(join(folder, name), mode);
       return join(folder, name);
     };
-    try {
-      const [caFile, cert, key] = [write('ca', root.cert), write('crt', own.cert), write('key', own.key, 0o644)];
-      const textOf = (keyFile: string): string =>
-        `role: alloc\nname: a1\nlisten: 127.0.0.1:3\nstores: ['127.0.0.1:1']\n` +
-        `tls: {ca: ${caFile}, cert: ${cert}, key: ${keyFile}}\n`;
-      const probes = { clock: systemClock } as Probes;
-      const look = async (config: string) =>
-        examine({ parts: ['tls'], config, folder: undefined, endpoints: [] }, probes);
-      const found = [
-        ...(await look(write('a.yaml', textOf(key)))),
-        ...(await look(write('b.yaml', textOf(join(folder, 'none'))))),
-      ];
-      const problems = found.filter(({ verdict }) => verdict !== 'ok');
-      expect(problems.map(({ verdict, what }) => `${verdict} ${what}`)).to.deep.equal([
-        ...(IS_WINDOWS ? [] : ['fail every user on this machine can read or modify tls.key']),
-        'fail tls.key cannot be read: ENOENT',
-      ]);
-      expect(JSON.stringify(found)).not.to.include('hidden');
-    } finally {
-      rmSync(folder, { recursive: true });
-    }
+    const [caFile, cert, key] = [write('ca', root.cert), write('crt', own.cert), write('key', own.key, 0o644)];
+    const textOf = (keyFile: string): string =>
+      `role: alloc\nname: a1\nlisten: 127.0.0.1:3\nstores: ['127.0.0.1:1']\n` +
+      `tls: {ca: ${caFile}, cert: ${cert}, key: ${keyFile}}\n`;
+    const probes = { clock: systemClock } as Probes;
+    const look = async (config: string) =>
+      examine({ parts: ['tls'], config, folder: undefined, endpoints: [] }, probes);
+    const found = [
+      ...(await look(write('a.yaml', textOf(key)))),
+      ...(await look(write('b.yaml', textOf(join(folder, 'none'))))),
+    ];
+    const problems = found.filter(({ verdict }) => verdict !== 'ok');
+    expect(problems.map(({ verdict, what }) => `${verdict} ${what}`)).to.deep.equal([
+      ...(IS_WINDOWS ? [] : ['fail every user on this machine can read or modify tls.key']),
+      'fail tls.key cannot be read: ENOENT',
+    ]);
+    expect(JSON.stringify(found)).not.to.include('hidden');
   });
 });

@@ -1,10 +1,10 @@
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { runProgram } from '../../../../src/cli/program.ts';
 import { SeqClient } from '../../../../src/client/client.ts';
 import { MemorySeqServer } from '../../../../src/client/testing.ts';
+import { temporaryFolder } from '../../../harness/temporary-folder.ts';
 
 const LAST_UID = 4_294_999_999n;
 const TWO_COUNTERS = { 17: 310n, 29: 8_642n };
@@ -55,7 +55,7 @@ const REJECTED: readonly (readonly [what: string, text: string, error: string])[
 describe('seqctl import', () => {
   let server: MemorySeqServer;
   let client: SeqClient;
-  const folder = mkdtempSync(join(tmpdir(), 'seqsvr-import-'));
+  const folder = temporaryFolder();
 
   beforeEach(async () => {
     server = await MemorySeqServer.start({ lastUid: LAST_UID });
@@ -66,8 +66,6 @@ describe('seqctl import', () => {
     await client.close();
     await server.close();
   });
-
-  after(() => rmSync(folder, { recursive: true }));
 
   for (const [what, text, counters] of ACCEPTED)
     it(`imports a table with ${what}`, async () => {

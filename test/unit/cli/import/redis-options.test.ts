@@ -1,5 +1,4 @@
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.ts';
@@ -9,10 +8,11 @@ import {
   type RedisFlags,
   redisName,
 } from '../../../../src/cli/import/redis-options.ts';
+import { temporaryFolder } from '../../../harness/temporary-folder.ts';
 
 describe('parseRedis', () => {
   const password = process.env[REDIS_PASSWORD_VARIABLE];
-  const folder = mkdtempSync(join(tmpdir(), 'seqsvr-redis-options-'));
+  const folder = temporaryFolder();
 
   beforeEach(() => {
     delete process.env[REDIS_PASSWORD_VARIABLE];
@@ -20,7 +20,6 @@ describe('parseRedis', () => {
 
   after(() => {
     if (password !== undefined) process.env[REDIS_PASSWORD_VARIABLE] = password;
-    rmSync(folder, { recursive: true });
   });
 
   const parse = (redis: string, flags: Partial<RedisFlags> = {}) => parseRedis({ redis, 'redis-db': '0', ...flags });

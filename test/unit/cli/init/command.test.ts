@@ -1,6 +1,5 @@
 import { X509Certificate } from 'node:crypto';
-import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { systemClock } from '../../../../src/base/clock.ts';
@@ -15,6 +14,7 @@ import { readTls } from '../../../../src/daemon/tls-files.ts';
 import { principalOfAltNames } from '../../../../src/rpc/auth/access.ts';
 import { TlsIdentity } from '../../../../src/rpc/auth/tls.ts';
 import { expectMode } from '../../../harness/platform.ts';
+import { temporaryFolder } from '../../../harness/temporary-folder.ts';
 
 const OPTIONS: InitOptions = {
   stores: parseNamed('--peers', 'a=10.0.0.1:7071,b=10.0.0.2:7071, c=10.0.0.3:7071'),
@@ -102,8 +102,7 @@ describe('init', () => {
   });
 
   describe('on disk', () => {
-    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-init-'));
-    after(() => rmSync(folder, { recursive: true }));
+    const folder = temporaryFolder();
     const to = { output: { out: () => undefined, talk: () => undefined }, random: systemRandom, clock: systemClock };
     const args = {
       ...OPTIONS,

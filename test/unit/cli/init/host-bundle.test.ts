@@ -1,5 +1,4 @@
-import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import { expect } from 'chai';
@@ -11,6 +10,7 @@ import { init, parseLayout, parseNamed } from '../../../../src/cli/init/command.
 import { contextFile, readContexts } from '../../../../src/cli/connect/contexts.ts';
 import { loadConfig } from '../../../../src/config/config.ts';
 import { expectMode, pathsBelow } from '../../../harness/platform.ts';
+import { temporaryFolder } from '../../../harness/temporary-folder.ts';
 
 type InitArgs = Parameters<typeof init>[0];
 
@@ -23,7 +23,7 @@ const SYSTEMD_FILES = [
 ];
 
 describe('init --release', () => {
-  const folder = mkdtempSync(join(tmpdir(), 'seqsvr-bundles-'));
+  const folder = temporaryFolder();
   const [out, release, npmPackage] = [join(folder, 'nodes'), join(folder, 'release.tgz'), join(folder, 'npm.tgz')];
   const configHome = process.env['XDG_CONFIG_HOME'];
 
@@ -37,7 +37,6 @@ describe('init --release', () => {
   after(() => {
     if (configHome === undefined) delete process.env['XDG_CONFIG_HOME'];
     else process.env['XDG_CONFIG_HOME'] = configHome;
-    rmSync(folder, { recursive: true });
   });
 
   function run(change: Partial<InitArgs> = {}): Promise<number> {

@@ -1,18 +1,17 @@
-import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { mkdirSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { systemRandom } from '../../../../src/base/random.ts';
 import { type ServeFlags, singleNodeConfig } from '../../../../src/cli/serve/config.ts';
 import { RefusedError } from '../../../../src/daemon/exit.ts';
 import { openDataDir } from '../../../../src/store/storage/data-dir.ts';
+import { temporaryFolder } from '../../../harness/temporary-folder.ts';
 
 describe('singleNodeConfig with --require-data', () => {
   let root: string;
   beforeEach(() => {
-    root = mkdtempSync(join(tmpdir(), 'seqsvr-serve-config-'));
+    root = temporaryFolder();
   });
-  afterEach(() => rmSync(root, { recursive: true }));
 
   function outcome(): Promise<unknown> {
     const flags = { data: join(root, 'data'), host: '127.0.0.1', port: 7070, insecure: false, tls: {} };
@@ -39,9 +38,8 @@ describe('singleNodeConfig with --require-data', () => {
 describe('singleNodeConfig', () => {
   let data: string;
   beforeEach(() => {
-    data = mkdtempSync(join(tmpdir(), 'seqsvr-serve-config-'));
+    data = temporaryFolder();
   });
-  afterEach(() => rmSync(data, { recursive: true }));
 
   const configOf = (flags: Partial<ServeFlags> = {}) =>
     singleNodeConfig({

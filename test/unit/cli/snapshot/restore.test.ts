@@ -1,6 +1,5 @@
 import { X509Certificate } from 'node:crypto';
-import { chownSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { chownSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import { expect } from 'chai';
@@ -12,6 +11,7 @@ import { findIdentity } from '../../../../src/store/storage/data-dir.ts';
 import { CLUSTER_ID, GEOMETRY, INIT, TestReplica } from '../../../harness/fixtures/store.ts';
 import { leftUnsynced } from '../../../harness/sync-record.ts';
 import { writeSnapshot } from '../../store/snapshot/fixture.ts';
+import { temporaryFolder } from '../../../harness/temporary-folder.ts';
 
 const BUNDLES = '--out ./nodes --release ./release.tgz';
 const CONFIRMED = `--bump auto --confirm ${CLUSTER_ID}`;
@@ -23,14 +23,13 @@ describe('snapshot restore', function () {
   const listFiles = () => readdirSync(folder, { recursive: true });
 
   beforeEach(async () => {
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-restore-'));
+    folder = temporaryFolder();
     // This snapshot names no node, so nothing is dialled.
     await writeSnapshot(at('seq.snap'), TestReplica.with());
     await writeRelease(at('release.tgz'), 'restore-');
     await writeRelease(at('old.tgz'), 'install');
     await run(`init --hosts a.example,b.example,c.example --tls ${BUNDLES}`);
   });
-  afterEach(() => rmSync(folder, { recursive: true }));
 
   async function run(line: string, expectedCode = 0): Promise<string> {
     const { runProgram } = await import('../../../../src/cli/program.ts');

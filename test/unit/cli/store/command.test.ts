@@ -1,5 +1,4 @@
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { systemClock } from '../../../../src/base/clock.ts';
@@ -15,6 +14,7 @@ import {
 } from '../../../../src/rpc/gen/seqsvr/v1/admin.ts';
 import { GrpcServer } from '../../../../src/rpc/server/server.ts';
 import { Handlers } from '../../../../src/rpc/server/service.ts';
+import { temporaryFolder } from '../../../harness/temporary-folder.ts';
 
 const CLUSTER = 'c'.repeat(32);
 const NOTHING = Buffer.alloc(0);
@@ -29,11 +29,10 @@ describe('store recover', () => {
   };
 
   before(() => {
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-recover-'));
+    folder = temporaryFolder();
   });
   after(async () => {
     for (const server of servers) await server.close();
-    rmSync(folder, { recursive: true });
   });
 
   /** A node that says of itself that it is of that cluster. */

@@ -1,18 +1,16 @@
-import { mkdtempSync, readFileSync, writeFileSync } from 'node:fs';
-import { rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { type RecordedOperation, operationToLine } from '../../../../src/verify/history.ts';
 import { next, unknown } from '../../../harness/history/histories.ts';
+import { temporaryFolder } from '../../../harness/temporary-folder.ts';
 
 describe('seqctl verify', () => {
   let folder = '';
   beforeEach(() => {
-    folder = mkdtempSync(join(tmpdir(), 'seqsvr-verify-'));
+    folder = temporaryFolder();
   });
   // A rejected history is closed in the background, and Windows cannot remove it until then.
-  afterEach(() => rm(folder, { recursive: true, maxRetries: 5 }));
 
   async function verify(
     text: string | Buffer,

@@ -1,9 +1,8 @@
 import { execFile } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { writeFile } from 'node:fs/promises';
 import { Agent, request } from 'node:https';
 import { connect as connectPlain } from 'node:net';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { connect, type ConnectionOptions } from 'node:tls';
 import { promisify } from 'node:util';
@@ -26,6 +25,7 @@ import { ca, leaf, strangers, today, yesterday } from '../../../harness/fixtures
 import { untilTrue } from '../../../harness/until.ts';
 import { skip } from '../../../harness/skip.ts';
 import type { Reply } from './client.ts';
+import { temporaryFolder } from '../../../harness/temporary-folder.ts';
 
 const TOKENS: Readonly<Record<string, Principal>> = {
   'token-of-bob': { role: 'client', name: 'bob' },
@@ -305,7 +305,7 @@ describe('the HTTP port with TLS', () => {
   it('answers curl with --cert and --key, and curl with a token', async function () {
     const curl = async (args: readonly string[]): Promise<string> => (await promisify(execFile)('curl', args)).stdout;
     if ((await curl(['--version']).catch(() => undefined)) === undefined) skip(this, 'curl is not installed');
-    const folder = await mkdtemp(join(tmpdir(), 'seqsvr-curl-'));
+    const folder = temporaryFolder();
     const file = (name: string): string => join(folder, name);
     await Promise.all([
       writeFile(file('ca'), ca.cert),
@@ -314,12 +314,8 @@ describe('the HTTP port with TLS', () => {
     ]);
     const url = `https://${gateway.address}/v1/uids/7:next`;
     const fixed = ['--silent', '--noproxy', '*', '--cacert', file('ca'), '-X', 'POST', url];
-    try {
-      expect(JSON.parse(await curl([...fixed, '--cert', file('crt'), '--key', file('key')]))).to.include({ seq: '1' });
-      expect(JSON.parse(await curl([...fixed, '-H', 'authorization: Bearer token-of-bob']))).to.include({ seq: '2' });
-      expect(JSON.parse(await curl(fixed)).error).to.include({ code: 'UNAUTHENTICATED' });
-    } finally {
-      await rm(folder, { recursive: true });
-    }
+    expect(JSON.parse(await curl([...fixed, '--cert', file('crt'), '--key', file('key')]))).to.include({ seq: '1' });
+    expect(JSON.parse(await curl([...fixed, '-H', 'authorization: Bearer token-of-bob']))).to.include({ seq: '2' });
+    expect(JSON.parse(await curl(fixed)).error).to.include({ code: 'UNAUTHENTICATED' });
   });
 });

@@ -1,5 +1,4 @@
-import { cp, mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { cp, readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { StateWrite, StorageBatch } from '../../../../src/raft/driver/ports.ts';
 import { openDataDir } from '../../../../src/store/storage/data-dir.ts';
@@ -7,6 +6,7 @@ import { type InitMode, DiskStorage, type OpenedStorage } from '../../../../src/
 import { bytesOf, textOf } from '../../../harness/fixtures/raft-storage.ts';
 import { SeededRandom } from '../../../harness/seeded-random.ts';
 import { CLUSTER_ID } from '../../../harness/fixtures/store.ts';
+import { temporaryFolder } from '../../../harness/temporary-folder.ts';
 
 export const NODE = { clusterId: CLUSTER_ID, nodeId: 1, random: new SeededRandom(1) };
 export const NOTHING: StorageBatch = { entries: [], hardState: undefined, applied: undefined, compactTo: undefined };
@@ -33,7 +33,7 @@ export class TestFolder {
   }
 
   static async make(): Promise<TestFolder> {
-    return new TestFolder(await mkdtemp(join(tmpdir(), 'seqsvr-store-')));
+    return new TestFolder(temporaryFolder());
   }
 
   in(...names: readonly string[]): string {

@@ -1,6 +1,4 @@
-import { mkdtemp, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { rm } from 'node:fs/promises';
 import { expect } from 'chai';
 import type { RaftStorage } from '../../../../src/raft/driver/ports.ts';
 import {
@@ -12,6 +10,7 @@ import {
   sizeOf,
 } from '../../../../src/raft/types.ts';
 import { bytesOf, entriesOf, textOf } from '../../../harness/fixtures/raft-storage.ts';
+import { temporaryFolder } from '../../../harness/temporary-folder.ts';
 
 /** A storage and what it found on its disk. */
 export interface OpenStorage {
@@ -49,7 +48,7 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
     }
 
     beforeEach(async () => {
-      directory = await mkdtemp(join(tmpdir(), 'seqsvr-storage-'));
+      directory = temporaryFolder();
       opened = await open(directory);
       storage = opened.storage;
     });
