@@ -58,8 +58,8 @@ type FeedOptions[ID FeedID, Row any] struct {
 // A cursor is the Resume of the device's last page, or its Cursor as a string or an integer. A new device has 0 or "".
 // Sync and Follow return ErrCursorAhead if it is above the counter. They return the code INVALID_ARGUMENT for an
 // invalid id or cursor, inside a [Transaction], if a callback's result breaks its rules, or if over 10,000 rows share a
-// number. [Argument] tells a device's mistakes from the others. They return the code PROTOCOL on a node older than
-// 0.12.0. A row above its counter fails the read with UNAVAILABLE, which Follow retries.
+// number. [Argument] tells a device's mistakes from the others. A row above its counter fails the read with
+// UNAVAILABLE, which Follow retries.
 type Feed[ID FeedID, Row any] struct {
 	client  *Client
 	options FeedOptions[ID, Row]

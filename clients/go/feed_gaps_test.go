@@ -142,36 +142,11 @@ func TestAFeedRejectsAReadThatIgnoresAfter(t *testing.T) {
 	})
 }
 
-func TestASyncOnAnOlderNodeSaysToUpgrade(t *testing.T) {
-	oldGateway := "-REFUSED INVALID_ARGUMENT: KEY or UID must be followed by text, got 4 words after 'WITHRECENT'\r\n"
-	oldOwner := strings.Replace(stableRow("inbox", "5").reply, "*0\r\n", "-ERR PROTOCOL: text\r\n", 1)
-	for _, reply := range []string{oldGateway, oldOwner} {
-		test(t, func(t *testing.T, g *gateway) {
-			g.on("SEQ.STABLE", rule{reply: reply})
-			err := errorOf(openFeed(t, g, fixedRows()).Sync(t.Context(), "inbox", 0, 0))
-			equal(t, []string{seqsvr.Code(err), seqsvr.Argument(err)}, []string{"PROTOCOL", ""})
-			equal(t, strings.Contains(err.Error(), "0.12.0"), true)
-		})
-	}
-}
-
-func TestAnOlderNodeEndsTheFollowOfAFeedAndNoOther(t *testing.T) {
-	test(t, func(t *testing.T, g *gateway) {
-		const refusal = "-REFUSED INVALID_ARGUMENT: a channel must be text, got 'early+recent:key:inbox'\r\n"
-		g.on("SUBSCRIBE early+recent:key:inbox", rule{reply: refusal})
-		events := follow(t, g, other)
-		err := openFeed(t, g, fixedRows()).Follow(within(t, time.Second), "inbox", 0, nil)
-		equal(t, []any{seqsvr.Code(err), strings.Contains(err.Error(), "0.12.0")}, []any{"PROTOCOL", true})
-		g.hangUp()
-		time.Sleep(time.Second)
-		equal(t, events(), "[1]")
-	})
-}
-
 func TestAFeedRejectsMalformedRecentNumbers(t *testing.T) {
 	withoutRanges := rule{reply: "*1\r\n" + array("inbox", "5", "5", "1")}
 	short, negative := stableRow("inbox", "5", array("1", "5")), stableRow("inbox", "5", array("1", "5", "-1"))
-	for _, reply := range []rule{withoutRanges, short, negative} {
+	withError := rule{reply: strings.Replace(stableRow("inbox", "5").reply, "*0\r\n", "-ERR text\r\n", 1)}
+	for _, reply := range []rule{withoutRanges, withError, short, negative} {
 		test(t, func(t *testing.T, g *gateway) {
 			g.on("SEQ.STABLE", reply)
 			equal(t, brief(openFeed(t, g, fixedRows()).Sync(t.Context(), "inbox", 0, 0)), "PROTOCOL")

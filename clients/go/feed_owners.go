@@ -84,9 +84,6 @@ func (o *owners) askTogether(ctx context.Context, questions []question) []answer
 // EARLY, a counter without a row stands at its cursor, unless its owner is down.
 func parseAnswers(reply *redis.Cmd, questions []question) []answer {
 	rows, err := reply.Slice()
-	if refusesRecent(err) {
-		err = errNoRecent
-	}
 	answers := make([]answer, len(questions))
 	for at, q := range questions {
 		it := answer{stability{upTo: q.cursor, latest: q.cursor}, err}
@@ -102,28 +99,26 @@ func parseAnswers(reply *redis.Cmd, questions []question) []answer {
 	return answers
 }
 
-// parseRecentRow reads [name, upTo, latest, token, ranges], where an error may stand for upTo or for ranges.
+// parseRecentRow reads [name, upTo, latest, token, ranges], or [name, error].
 func parseRecentRow(reply any) (stability, error) {
 	if _, err := parseStableRow(reply, 0); err != nil {
 		return stability{}, err
 	}
-	if row, _ := reply.([]any); len(row) >= 5 {
-		switch ranges := row[4].(type) {
-		case error:
-			return stability{}, errNoRecent
-		case []any:
-			words := []string{fmt.Sprint(row[1]), fmt.Sprint(row[2])}
-			for _, it := range ranges {
-				fields, _ := it.([]any)
-				if len(fields) != 3 {
-					return stability{}, unexpectedReply("SEQ.STABLE", reply)
-				}
-				words = append(words, fmt.Sprint(fields[0]), fmt.Sprint(fields[1]), fmt.Sprint(fields[2]))
-			}
-			if found, isValid := parseStability(words); isValid {
-				return found, nil
-			}
+	row, _ := reply.([]any)
+	if len(row) < 5 {
+		return stability{}, unexpectedReply("SEQ.STABLE", reply)
+	}
+	ranges, hasRanges := row[4].([]any)
+	words := []string{fmt.Sprint(row[1]), fmt.Sprint(row[2])}
+	for _, it := range ranges {
+		fields, _ := it.([]any)
+		if len(fields) != 3 {
+			return stability{}, unexpectedReply("SEQ.STABLE", reply)
 		}
+		words = append(words, fmt.Sprint(fields[0]), fmt.Sprint(fields[1]), fmt.Sprint(fields[2]))
+	}
+	if found, isValid := parseStability(words); hasRanges && isValid {
+		return found, nil
 	}
 	return stability{}, unexpectedReply("SEQ.STABLE", reply)
 }

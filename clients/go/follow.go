@@ -175,14 +175,9 @@ func (f *follower) run(nodes *nodes) {
 		if err = f.serve(nodes, route); err == errMoved || route.chosen.Err() != nil {
 			continue
 		}
-		if refusesRecent(err) {
-			f.endAll(recentChannel, errNoRecent) // The other channels go on, on a new connection.
-			sleep(f.ctx, resendEvery)
-			continue
-		}
 		nodes.noteError(route.node, err)
 		if f.ctx.Err() == nil && f.isFinal(err) {
-			f.endAll("", fmt.Errorf("seqsvr: the follower cannot continue: %w", err))
+			f.endAll(fmt.Errorf("seqsvr: the follower cannot continue: %w", err))
 			f.wrongNode = wrongNodeTimer{}
 		}
 		if sleep(f.ctx, resendEvery) && !isWrongNode(err) {
@@ -201,17 +196,14 @@ func (f *follower) isFinal(err error) bool {
 	return !f.hasWorked || errors.Is(err, redis.ErrClosed) || time.Since(f.refusedSince) >= refusedFor
 }
 
-// endAll ends the channels whose names begin with prefix.
-func (f *follower) endAll(prefix string, err error) {
+func (f *follower) endAll(err error) {
 	f.lock.Lock()
 	defer f.lock.Unlock()
-	for name, channel := range f.channels {
-		if strings.HasPrefix(name, prefix) {
-			close(channel.outdated)
-			channel.state = state{err: err}
-			delete(f.channels, name)
-		}
+	for _, channel := range f.channels {
+		close(channel.outdated)
+		channel.state = state{err: err}
 	}
+	clear(f.channels)
 }
 
 // noteAllChanged prepares for a new connection, and reports whether any channel needs one.

@@ -106,7 +106,7 @@ func (n *nodes) refusalOf(it *node) string {
 	const restart = "restart the application if the cluster was replaced on purpose"
 	switch found := it.identity; {
 	case it.isForeign:
-		return fmt.Sprintf("%s is not a seqsvr node of 0.11.0 or later: use the address of a node's Redis port", it.address)
+		return fmt.Sprintf("%s is not a seqsvr node: use the address of a node's Redis port", it.address)
 	case found != nil && !found.matches(n.cluster):
 		return fmt.Sprintf(otherCluster, it.address, found[0].id, n.cluster, "Config.Cluster")
 	case found == nil, n.pin == nil, found.relationTo(n.pin) == accepted:

@@ -1,17 +1,12 @@
 package seqsvr
 
 import (
-	"errors"
 	"slices"
-	"strings"
 	"time"
 )
 
 // recentLeftMax is far above any readers' wait, and keeps a wrong reply from overflowing a time.Duration.
 const recentLeftMax = 365 * 24 * time.Hour
-
-var errNoRecent = withCode("PROTOCOL", errors.New("seqsvr: the node that answered cannot name recent numbers: "+
-	"upgrade all servers and gateways to 0.12.0 or later"))
 
 // recentRange has the numbers [first, last], which may have been reserved less than the readers' wait ago. A record
 // with one of them may still appear, even below the stable number, if its writer settled before it was visible.
@@ -45,12 +40,4 @@ func parseStability(words []string) (found stability, isValid bool) {
 		found.ranges = append(found.ranges, recentRange{it[0], it[1], now.Add(left)})
 	}
 	return found, true
-}
-
-// refusesRecent reports whether a node older than 0.12.0 has refused WITHRECENT, or a channel with +recent.
-func refusesRecent(err error) bool {
-	if Code(err) != "INVALID_ARGUMENT" {
-		return false
-	}
-	return strings.Contains(err.Error(), "'WITHRECENT'") || strings.Contains(err.Error(), "got '"+recentChannel)
 }

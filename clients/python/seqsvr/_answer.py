@@ -4,8 +4,6 @@ import time
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from ._errors import ResponseError, SeqError
-
 
 class RecentRange(NamedTuple):
     """Numbers whose records may still appear, even at or below the stable number."""
@@ -34,10 +32,3 @@ def parse_answer(up_to: int, latest: int, ranges: Iterable[Iterable[str | bytes]
         RecentRange(int(first), int(last), now + int(ms) / 1000) for first, last, ms in ranges
     ]
     return Answer(up_to, latest, recent, now)
-
-
-def no_recent_error() -> SeqError:
-    return ResponseError(
-        "the node that answered cannot name recent numbers: "
-        "upgrade all servers and gateways to 0.12.0 or later"
-    )

@@ -14,10 +14,7 @@ import redis.exceptions
 log = logging.getLogger("seqsvr")
 
 RETRYABLE_CODES = ("UNAVAILABLE", "TIMEOUT", "RESOURCE_EXHAUSTED")
-NOT_SEQSVR = (
-    "UNAVAILABLE: {} is not a seqsvr node of 0.11.0 or later: "
-    "use the address of a node's Redis port"
-)
+NOT_SEQSVR = "UNAVAILABLE: {} is not a seqsvr node: use the address of a node's Redis port"
 _CODE = re.compile(r"(?:[A-Z]+ )?([A-Z_]+): ")
 _UNSUPPORTED = re.compile("not supported|unsupported|not implemented|unknown command", re.I)
 _UNKNOWN_TO_REDIS = re.compile("unknown command .INFO., with args")

@@ -2,7 +2,6 @@
 
 import math
 import numbers
-import re
 import threading
 import time
 from collections import OrderedDict
@@ -13,7 +12,7 @@ from typing import NamedTuple
 
 import redis
 
-from ._answer import Answer, no_recent_error, parse_answer
+from ._answer import Answer, parse_answer
 from ._errors import (
     RETRYABLE_CODES,
     ArgumentError,
@@ -38,8 +37,6 @@ RETRIES_PER_ADMISSION = 2
 WARN_OF_ROOM_EVERY_S = 60
 KEY_MAX_BYTES = 512
 SEQ_MAX = 2**63 - 1
-_UNKNOWN_CHANNEL = re.compile(r"a channel must be .* got .early\+recent:")
-"""The reply of a node before 0.12.0."""
 
 
 class Range(NamedTuple):
@@ -182,9 +179,6 @@ class Subscriptions:
                     continue
                 except Exception as cause:
                     error = with_code(cause)
-                    if _UNKNOWN_CHANNEL.search(str(error)):
-                        self._end_feeds()
-                        continue
                     if error.code not in RETRYABLE_CODES or self._refusal_timer.is_final(error):
                         self.end_all(error)
                         continue
@@ -196,13 +190,6 @@ class Subscriptions:
                 self._is_running = False
                 self.end_all(ClosedError(f"the follower was stopped by {cause!r}"))
             raise
-
-    def _end_feeds(self) -> None:
-        """Other readers need no recent numbers, so they go on with an older node."""
-        with self.lock:
-            for channel in list(self._channels.values()):
-                for subscriber in [it for it in channel.subscribers if it.wants_recent]:
-                    self.end(subscriber, no_recent_error())
 
     def _keeps_running(self) -> bool:
         with self.lock:

@@ -253,29 +253,12 @@ def test_changed_resume_is_the_mistake_of_the_device(client, resume):
     assert caught.value.argument == "cursor"
 
 
-OLD_NODE = Exception(
-    "REFUSED INVALID_ARGUMENT: KEY or UID must be followed by 1 to 1000 times "
-    "'name cursor token', got 4 words after \"WITHRECENT\""
-)
-OLD_OWNER = [["a", 1, 1, 7, Exception("REFUSED PROTOCOL: upgrade all servers to 0.12.0")]]
-
-
-@pytest.mark.parametrize("reply", [OLD_NODE, OLD_OWNER])
-def test_sync_on_an_older_node_says_to_upgrade(gateway, client, reply):
-    gateway.script["SEQ.STABLE"] = [reply]
-    with pytest.raises(seqsvr.SeqError, match=r"upgrade .* 0\.12\.0") as caught:
+@pytest.mark.parametrize("rest", [[], [Exception("ERR text")], ["text"]])
+def test_sync_rejects_an_answer_without_ranges(gateway, client, rest):
+    gateway.script["SEQ.STABLE"] = [[["a", 1, 1, 7, *rest]]]
+    with pytest.raises(seqsvr.SeqError, match="no ranges") as caught:
         client.feed(read).sync("a")
     assert (caught.value.code, caught.value.argument) == ("PROTOCOL", None)
-
-
-async def test_older_node_ends_a_follow_but_no_reader_of_ranges(gateway, async_client):
-    refusal = 'a channel must be stable:key:NAME or early:key:NAME, got "early+recent:key:a"'
-    gateway.script["SUBSCRIBE"] = [Exception(f"REFUSED INVALID_ARGUMENT: {refusal}")]
-    reader = async_client.follow("a", 0)
-    with pytest.raises(seqsvr.SeqError, match=r"upgrade .* 0\.12\.0") as caught:
-        await anext(async_client.feed(read).follow("a"))
-    assert (caught.value.code, caught.value.argument) == ("PROTOCOL", None)
-    assert await anext(reader) == (0, 1, 1)
 
 
 async def test_batch_that_has_timed_out_is_not_split(async_client):

@@ -27,8 +27,8 @@ class Feed:
     device. A sync or follow fails with CursorAheadError if it is above the counter. It fails with
     INVALID_ARGUMENT for an invalid id or cursor, inside a transaction or scope, if a callback's
     result breaks its rules, and if over 10,000 rows share a number. Only the errors of an id or a
-    cursor have `argument`. It fails with PROTOCOL on a node older than 0.12.0. A row above its
-    counter fails the read with UNAVAILABLE, which a follow retries.
+    cursor have `argument`. A row above its counter fails the read with UNAVAILABLE, which a follow
+    retries.
     """
 
     def __init__(self, table: Table) -> None:

@@ -1,18 +1,15 @@
 """Asks the owners of a feed's counters for their numbers."""
 
-import re
 import time
 from collections.abc import Callable, Collection
 
-from .._answer import Answer, no_recent_error, parse_answer
-from .._errors import InvalidResponse, SeqError, with_code
+from .._answer import Answer, parse_answer
+from .._errors import InvalidResponse, SeqError
 from .._transport.commands import Commands, Counter, kind_of, name_of, stable_of
 from .._transport.io import Reply, text_of
 
 QUESTIONS_MAX = 1_000
 """How many counters one SEQ.STABLE may name."""
-_UNKNOWN_WORD = re.compile(r"KEY or UID must be followed by .* after .WITHRECENT.$")
-"""The reply of a node before 0.12.0."""
 
 Question = tuple[Counter, int]
 """A counter and a cursor."""
@@ -24,7 +21,7 @@ class Owners:
         self._check_open = check_open
 
     async def ask(self, counter: Counter, cursor: int) -> Answer:
-        """Raises the errors of `Commands.stable`, and PROTOCOL if the node is too old."""
+        """Raises the errors of `Commands.stable`, and PROTOCOL for an answer without ranges."""
         return _checked((await self._send({counter: cursor}))[counter])
 
     async def ask_all(self, questions: Collection[Question]) -> dict[Question, Answer | SeqError]:
@@ -63,13 +60,7 @@ class Owners:
             self._check_open()
             return await commands.request(tuple(words), limit_s=left_s, is_resend=is_resend)
 
-        try:
-            rows = await commands.retry(attempt)
-        except SeqError as error:
-            if _UNKNOWN_WORD.search(str(error)):
-                raise no_recent_error() from error
-            raise
-        return _parse_answers(rows, cursors)
+        return _parse_answers(await commands.retry(attempt), cursors)
 
 
 def _checked(answer: Answer | SeqError) -> Answer:
@@ -94,9 +85,9 @@ def _parse_answers(rows: Reply, cursors: dict[Counter, int]) -> dict[Counter, An
             raise InvalidResponse(f"unexpected row in the reply to SEQ.STABLE: {row!r:.200}")
         try:
             up_to = stable_of([row], cursors[counter])
-            if isinstance(ranges := row[4], Exception):
-                raise with_code(ranges)
-            answers[counter] = parse_answer(up_to, int(row[2]), ranges)
+            if len(row) < 5 or not isinstance(row[4], list):
+                raise InvalidResponse(f"no ranges in the reply to SEQ.STABLE: {row!r:.200}")
+            answers[counter] = parse_answer(up_to, int(row[2]), row[4])
         except SeqError as error:
             answers[counter] = error
     return answers

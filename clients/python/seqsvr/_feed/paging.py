@@ -31,9 +31,9 @@ class Page(dict[str, Any]):
         """What to save together with the rows, and pass to the next call.
 
         It holds the cursor and the device's early rows, so that a poll does not repeat them. It is
-        opaque, and safe in a URL. For a test double that lacks it, it is the cursor.
+        opaque, and safe in a URL.
         """
-        return cast(str, self.get("resume") or self.cursor)
+        return cast(str, self["resume"])
 
     @property
     def more(self) -> bool:

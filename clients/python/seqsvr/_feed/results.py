@@ -69,4 +69,4 @@ class SyncManyResult(dict[str, Any]):
     @property
     def partial(self) -> bool:
         """Whether rows or ids were left out, even if asking again now would bring nothing new."""
-        return cast(bool, self.get("partial", self.more))
+        return cast(bool, self["partial"])

@@ -19,8 +19,6 @@ final class Errors {
           "(NOAUTH|WRONGPASS|NOPERM|DENIED) (?![A-Z_]+:)|ERR unknown command .INFO., with args");
   private static final Pattern UNSUPPORTED =
       Pattern.compile("(?i)not supported|unsupported|not implemented|unknown command");
-  private static final Pattern OLD_SYNTAX =
-      Pattern.compile("^\\w+ INVALID_ARGUMENT: (a channel must be |KEY or UID must .*WITHRECENT)");
   private static final Set<String> NAMED_CODES =
       Set.of("INVALID_ARGUMENT", "RESOURCE_EXHAUSTED", "TIMEOUT");
   static final Set<String> TRANSIENT_CODES = Set.of("UNAVAILABLE", "TIMEOUT", "RESOURCE_EXHAUSTED");
@@ -63,19 +61,6 @@ final class Errors {
 
   static IllegalArgumentException invalid(String message) {
     return new Invalid("INVALID_ARGUMENT", message, null);
-  }
-
-  /** Returns whether a node has rejected the forms of a command that name recent numbers. */
-  static boolean isBeforeRecent(Throwable error) {
-    return error instanceof Refused && OLD_SYNTAX.matcher(error.getMessage()).find();
-  }
-
-  static RuntimeException noRecent(Throwable cause) {
-    return new Failed(
-        "PROTOCOL",
-        "the node that answered cannot name recent numbers: upgrade all servers and gateways to"
-            + " 0.12.0 or later",
-        cause);
   }
 
   /** Names the device's argument in an error from checking it, or from asking about its counter. */

@@ -28,9 +28,8 @@ import java.util.function.UnaryOperator;
  * <p>A cursor above its counter gives {@link Follower.CursorAheadException}.
  * IllegalArgumentException reports an invalid id, cursor or setting, a callback's result that
  * breaks its rules, a read beside a session of Spring, or over 10,000 rows with one number. A row
- * above its counter fails the read with UNAVAILABLE, which {@link #follow} retries. A node older
- * than 0.12.0 gives PROTOCOL. {@link SeqError#argumentOf} tells a device's mistakes from the
- * others.
+ * above its counter fails the read with UNAVAILABLE, which {@link #follow} retries. {@link
+ * SeqError#argumentOf} tells a device's mistakes from the others.
  */
 public final class Feed<Id, Row> implements AutoCloseable {
   private static final Duration WAIT_MAX = Duration.ofMinutes(10);

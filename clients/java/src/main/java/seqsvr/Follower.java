@@ -330,9 +330,7 @@ public final class Follower implements AutoCloseable {
   private void onCommandFailed(Connection<?> asked, Throwable error) {
     if (asked != connection) return;
     drop(error);
-    RedisException refusal = Errors.of(error);
-    if (Errors.isBeforeRecent(refusal)) failAll(Errors.noRecent(refusal));
-    else failAllIfDenied(error);
+    failAllIfDenied(error);
   }
 
   private void onClosed(Connection<?> closed) {

@@ -26,7 +26,6 @@ final class Owners {
   record Answer(long upTo, long latest, Stability heard, RuntimeException error) {
     static Answer failed(Throwable error) {
       var failure = Follower.CursorAheadException.ifOutOfRange(errorOf(error));
-      if (Errors.isBeforeRecent(failure)) failure = Errors.noRecent(failure);
       return new Answer(0, 0, null, Errors.withArgument("id", failure));
     }
   }
@@ -125,7 +124,9 @@ final class Owners {
   private Answer answerOf(List<?> row, long cursor) {
     try {
       long upTo = Math.max(cursor, StableRows.upToOf(row));
-      if (!(row.getLast() instanceof List<?> ranges)) return Answer.failed(Errors.noRecent(null));
+      if (!(row.getLast() instanceof List<?> ranges))
+        return Answer.failed(
+            new Errors.Failed("PROTOCOL", "no ranges in the reply to SEQ.STABLE: " + row, null));
       var words = new ArrayList<Object>(row.subList(1, 3));
       for (Object range : ranges) words.addAll((List<?>) range);
       var heard = Stability.parse(words, client.clock.now().monotonicMs());

@@ -56,7 +56,7 @@ final class Pin {
   String refusalOf(Node node, Health report) {
     Identity found = report.identity();
     if (report.rank() == Rank.FOREIGN)
-      return node + " is not a seqsvr node of 0.11.0 or later; use the address of its Redis port";
+      return node + " is not a seqsvr node; use the address of its Redis port";
     if (found == null) return null;
     if (!matchesOption(found))
       return MISMATCH.formatted(node, found.own().id(), cluster)

@@ -12,7 +12,6 @@ import static seqsvr.FakeGateway.news;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
-import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentSkipListSet;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.stream.LongStream;
@@ -89,19 +88,13 @@ class RecentNumbersTest extends ClientFixture {
   }
 
   @Test
-  void asksForAnUpgradeOfAnOlderNode() throws Exception {
-    String refused = "REFUSED INVALID_ARGUMENT: ";
-    gateway.script(
-        "SEQ.STABLE",
-        error(refused + "KEY or UID must be followed by ..., got 4 words after \"WITHRECENT\""),
-        "*1\r\n*5\r\n" + bulks("a", "3", "3", "7") + error("REFUSED PROTOCOL: x"));
-    for (int count = 0; count < 2; count++)
-      assertAsksForUpgrade(assertThrows(RuntimeException.class, () -> feed().sync("a", 0)));
-    gateway.script("SUBSCRIBE", error(refused + "a channel must be stable:key:NAME"));
-    var ended = new CompletableFuture<RuntimeException>();
-    try (var feed = feed()) {
-      feed.follow("a", 0, page -> {}, ended::complete);
-      assertAsksForUpgrade(ended.get());
+  void rejectsAnAnswerWithoutRanges() {
+    String row = bulks("a", "3", "3", "7");
+    for (String reply : List.of("*1\r\n*4\r\n" + row, "*1\r\n*5\r\n" + row + error("ERR text"))) {
+      gateway.script("SEQ.STABLE", reply);
+      var error = assertThrows(RuntimeException.class, () -> feed().sync("a", 0));
+      assertEquals("PROTOCOL", SeqError.codeOf(error));
+      assertNull(SeqError.argumentOf(error));
     }
   }
 
@@ -137,11 +130,5 @@ class RecentNumbersTest extends ClientFixture {
     return client.feed(
         (id, after, limit) -> table.stream().filter(seq -> seq > after).limit(limit).toList(),
         Long::longValue);
-  }
-
-  private static void assertAsksForUpgrade(RuntimeException error) {
-    assertEquals("PROTOCOL", SeqError.codeOf(error));
-    assertNull(SeqError.argumentOf(error));
-    assertTrue(error.getMessage().contains("0.12.0"));
   }
 }
