@@ -56,7 +56,7 @@ func (a *attempt) hasOwnWrites() bool {
 	return false
 }
 
-// stop refuses every further store function, which could commit by itself after the ROLLBACK.
+// stop refuses every further save function, which could commit by itself after the ROLLBACK.
 // It waits for the running ones, at most until their numbers have expired.
 func (a *attempt) stop() {
 	scopeLock.Lock()
@@ -86,7 +86,7 @@ func (a *attempt) notify() {
 	}
 }
 
-// admit reports that the write begins, or with a reservation, that its store function is about to.
+// admit reports that the write begins, or with a reservation, that its save function is about to.
 func (w *watchedWrite) admit(reservation *Reservation) error {
 	scopeLock.Lock()
 	defer scopeLock.Unlock()

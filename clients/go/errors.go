@@ -16,7 +16,7 @@ import (
 )
 
 var (
-	// ErrRolledBack says that the function of a write or scope has stored nothing. Wrap it only if the transaction can
+	// ErrRolledBack says that the function of a write or scope has saved nothing. Wrap it only if the transaction can
 	// no longer commit, as after a successful ROLLBACK, and never for a failed COMMIT.
 	ErrRolledBack = errors.New("rolled back")
 	// ErrLate says that a record is committed, but that readers may have passed it. Give it a new number.
@@ -42,7 +42,7 @@ var (
 	errUnknownOutcome = errors.New("seqsvr: the transaction may still commit")
 )
 
-// LateError is the ErrLate of [Reservation.Settle]. Store the record again under new numbers of these counters.
+// LateError is the ErrLate of [Reservation.Settle]. Save the record again under new numbers of these counters.
 type LateError struct{ Counters []Counter }
 
 // Error says how many counters were late.
@@ -98,7 +98,7 @@ var codeInReply = regexp.MustCompile(`^[A-Z]+ ([A-Z_]+):`)
 
 // Code returns the code of an error, such as "INVALID_ARGUMENT" or "RESOURCE_EXHAUSTED", also through wrapping. A
 // deadline gives "TIMEOUT", a cancelled context "ABORTED" and a failed connection "UNAVAILABLE", even if it was that
-// of a store function. Other errors and nil give "".
+// of a save function. Other errors and nil give "".
 func Code(err error) string {
 	if coded, ok := errors.AsType[*codedError](err); ok {
 		return coded.code

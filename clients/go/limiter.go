@@ -21,13 +21,13 @@ const (
 // src/client/writing/write-limiter.ts.
 type limiter struct {
 	lock sync.Mutex
-	// lateScore rises with each late store and falls with each timely one. The limit begins at lateScoreMax.
+	// lateScore rises with each late save and falls with each timely one. The limit begins at lateScoreMax.
 	lateScore int
 	// window is nil while there is no limit.
 	window *window
 	// Each waiting round is a channel for its permit. Repeats go first, because their records are committed.
 	repeats, fresh list.List
-	// recheck runs admit while rounds wait, in case no store function returns.
+	// recheck runs admit while rounds wait, in case no save function returns.
 	recheck *time.Timer
 }
 
@@ -38,8 +38,8 @@ type window struct {
 	admittedAt     time.Time
 }
 
-// storeResult says how long a store function took, and how long it had. It is zero if none ran to its end.
-type storeResult struct {
+// saveResult says how long a save function took, and how long it had. It is zero if none ran to its end.
+type saveResult struct {
 	took, lasts time.Duration
 	err         error
 }
@@ -77,7 +77,7 @@ func (l *limiter) acquire(ctx context.Context, isRepeat bool) (permit *window, e
 	queue.Remove(place)
 	l.lock.Unlock()
 	if len(turn) > 0 {
-		l.release(<-turn, storeResult{})
+		l.release(<-turn, saveResult{})
 	}
 	return nil, err
 }
@@ -94,7 +94,7 @@ func (l *limiter) enqueue(queue *list.List, turn chan *window) *list.Element {
 }
 
 // release must be called for every round, also with a nil permit.
-func (l *limiter) release(permit *window, result storeResult) {
+func (l *limiter) release(permit *window, result saveResult) {
 	l.lock.Lock()
 	defer l.lock.Unlock()
 	defer l.admit()
@@ -129,7 +129,7 @@ func (l *limiter) admit() {
 	if l.recheck != nil {
 		l.recheck.Stop()
 	}
-	// Store functions that hang must not keep the permits.
+	// Save functions that hang must not keep the permits.
 	if l.window != nil && l.hasWaiting() && time.Since(l.window.admittedAt) >= l.window.lasts {
 		l.window = newWindow(l.window.lasts)
 	}
@@ -144,7 +144,7 @@ func (l *limiter) admit() {
 	}
 	if l.hasWaiting() {
 		left := l.window.lasts - time.Since(l.window.admittedAt)
-		l.recheck = time.AfterFunc(left, func() { l.release(nil, storeResult{}) })
+		l.recheck = time.AfterFunc(left, func() { l.release(nil, saveResult{}) })
 	}
 }
 

@@ -21,21 +21,21 @@ func TestWritersRecoverFromADatabaseStall(t *testing.T) {
 			<-database
 			return nil
 		}
-		store := func(int64) error { return occupy(100 * time.Millisecond) }
+		save := func(int64) error { return occupy(100 * time.Millisecond) }
 		go occupy(3 * writeTimeout)
 		var writers sync.WaitGroup
 		defer writers.Wait()
 		for range 600 {
 			time.Sleep(200 * time.Millisecond)
 			writers.Go(func() {
-				_, err := g.client.WriteRepeatable(t.Context(), inbox, store)
+				_, err := g.client.WriteRepeatable(t.Context(), inbox, save)
 				if err != nil && !errors.Is(err, seqsvr.ErrSlowDatabase) {
 					t.Error(err)
 				}
 			})
 		}
 		start := time.Now()
-		is(t, errorOf(g.client.Write(t.Context(), inbox, store)), nil)
+		is(t, errorOf(g.client.Write(t.Context(), inbox, save)), nil)
 		equal(t, time.Since(start).Truncate(time.Second), 0)
 	})
 }
@@ -59,7 +59,7 @@ func TestALimitedWriteIsRefusedBeforeItReserves(t *testing.T) {
 	})
 }
 
-func TestLimiterReclaimsThePermitsOfHungStoreFunctions(t *testing.T) {
+func TestLimiterReclaimsThePermitsOfHungSaveFunctions(t *testing.T) {
 	testLimited(t, func(t *testing.T, g *gateway) {
 		startWrites(t, g, 4, taking(time.Minute))
 		time.Sleep(writeTimeout - time.Second)
@@ -67,7 +67,7 @@ func TestLimiterReclaimsThePermitsOfHungStoreFunctions(t *testing.T) {
 	})
 }
 
-func TestWriteInsideAStoreFunctionDoesNotWaitForTheLimiter(t *testing.T) {
+func TestWriteInsideASaveFunctionDoesNotWaitForTheLimiter(t *testing.T) {
 	testLimited(t, func(t *testing.T, g *gateway) {
 		startWrites(t, g, 3, taking(time.Minute))
 		outer := func(int64) error { return errorOf(g.client.Write(t.Context(), other, taking(0))) }
@@ -75,7 +75,7 @@ func TestWriteInsideAStoreFunctionDoesNotWaitForTheLimiter(t *testing.T) {
 	})
 }
 
-func TestAPanicInStoreReturnsItsPermit(t *testing.T) {
+func TestAPanicInSaveReturnsItsPermit(t *testing.T) {
 	testLimited(t, func(t *testing.T, g *gateway) {
 		for range 5 {
 			func() {
@@ -96,9 +96,9 @@ func testLimited(t *testing.T, body func(*testing.T, *gateway)) {
 	})
 }
 
-func startWrites(t *testing.T, g *gateway, count int, store func(int64) error) {
+func startWrites(t *testing.T, g *gateway, count int, save func(int64) error) {
 	for range count {
-		go g.client.Write(t.Context(), inbox, store)
+		go g.client.Write(t.Context(), inbox, save)
 	}
 	synctest.Wait()
 }

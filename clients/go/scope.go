@@ -74,14 +74,14 @@ type scope struct {
 	attempt            *attempt
 	isEnded, hasFailed bool
 	reservationCount   int
-	// writes has only those whose store function has returned.
+	// writes has only those whose save function has returned.
 	writes []*scopedWrite
 }
 
-// scopedWrite is cancelled if it is rolled back, and settled if it is stored. Otherwise it expires.
+// scopedWrite is cancelled if it is rolled back, and settled if it is saved. Otherwise it expires.
 type scopedWrite struct {
 	reservation            *Reservation
-	isStored, isRolledBack bool
+	isSaved, isRolledBack bool
 	// late is nil until the settle has ended.
 	late atomic.Pointer[[]Counter]
 }
@@ -155,7 +155,7 @@ func (chain scopeChain) end(err error) (writes []*scopedWrite, maySettle bool) {
 		return nil, false // The commit may still land, even with the records of a block that reported a rollback.
 	}
 	for _, write := range writes {
-		write.isStored = write.isStored && err == nil
+		write.isSaved = write.isSaved && err == nil
 		write.isRolledBack = write.isRolledBack || isRolledBack
 	}
 	if slices.ContainsFunc(chain[1:], func(it *scope) bool { return it.hasFailed }) {
@@ -172,13 +172,13 @@ func (chain scopeChain) end(err error) (writes []*scopedWrite, maySettle bool) {
 
 // endWrites settles or cancels the writes under one time limit. It fails only if the visibility check does.
 func endWrites(ctx context.Context, writes []*scopedWrite, endedAt time.Time) error {
-	var stored []*Reservation
+	var saved []*Reservation
 	for _, write := range writes {
-		if write.isStored {
-			stored = append(stored, write.reservation)
+		if write.isSaved {
+			saved = append(saved, write.reservation)
 		}
 	}
-	if err := checkVisible(stored...); err != nil {
+	if err := checkVisible(saved...); err != nil {
 		return fmt.Errorf("%w; the scope's function succeeded, so its transaction may be committed", err)
 	}
 	detach(ctx, endGrace, func(ctx context.Context) {
@@ -187,7 +187,7 @@ func endWrites(ctx context.Context, writes []*scopedWrite, endedAt time.Time) er
 		inParallel(ctx, writes, func(write *scopedWrite) {
 			if write.isRolledBack {
 				_ = write.reservation.Cancel(ctx) // It logs its failure.
-			} else if write.isStored {
+			} else if write.isSaved {
 				write.late.Store(new(write.reservation.settle(ctx, endedAt)))
 			}
 		})
@@ -203,7 +203,7 @@ func lateCommitOf(writes []*scopedWrite, committedAt time.Time) error {
 		if answer := write.late.Load(); answer != nil {
 			late = *answer
 		}
-		if write.isStored {
+		if write.isSaved {
 			err.add(write.reservation, late)
 		}
 	}

@@ -87,10 +87,10 @@ func TestScopeSettlesCancelsOrExpiresEachWriteWhenTheOutermostScopeEnds(t *testi
 			{"failed commit", []step{returning(errUnknown)}, errUnknown, ""},
 			{"rollback", []step{wrapping(returning(rollback))}, rollback, "a-"},
 			{"duplicate key, rollback", []step{rollingBack(g.write("b", errors.New("duplicate")))}, rollback, "a- b-"},
-			{"ignored store error", []step{g.write("b", errUnknown), commit}, nil, "a+"},
-			{"ignored store rollback", []step{g.write("b", rollback), commit}, nil, "a+ b-"},
-			{"propagated store rollback", []step{wrapping(g.write("b", rollback))}, rollback, "b-"},
-			{"store rollback, rollback", []step{rollingBack(g.write("b", rollback))}, rollback, "a- b-"},
+			{"ignored save error", []step{g.write("b", errUnknown), commit}, nil, "a+"},
+			{"ignored save rollback", []step{g.write("b", rollback), commit}, nil, "a+ b-"},
+			{"propagated save rollback", []step{wrapping(g.write("b", rollback))}, rollback, "b-"},
+			{"save rollback, rollback", []step{rollingBack(g.write("b", rollback))}, rollback, "a- b-"},
 			{"inner commit", []step{g.scoped(b)}, nil, "a+ b+"},
 			{"inner commit, failed commit", []step{g.scoped(b), returning(errUnknown)}, errUnknown, ""},
 			{"inner commit, rollback", []step{rollingBack(g.scoped(b))}, rollback, "a- b-"},
@@ -187,7 +187,7 @@ func TestAPanicSettlesNothing(t *testing.T) {
 	})
 }
 
-func TestALateStoreInAScopeRunsOnceAndDoesNotClaimACommit(t *testing.T) {
+func TestALateSaveInAScopeRunsOnceAndDoesNotClaimACommit(t *testing.T) {
 	test(t, func(t *testing.T, g *gateway) {
 		err := g.client.Scope(t.Context(), func(ctx context.Context) error {
 			return errorOf(g.client.Write(ctx, inbox, taking(writeTimeout)))

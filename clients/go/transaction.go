@@ -17,7 +17,7 @@ import (
 // After any other error or a panic, readers wait for the write timeout.
 //
 // Before the commit, run awaits running writes, and calls the method Flush() error of tx if that exists. It returns
-// ErrExpired if a number has under a tenth of its time left. Once work has failed, no store function starts.
+// ErrExpired if a number has under a tenth of its time left. Once work has failed, no save function starts.
 //
 // After a commit, the error is nil, a [*LateCommitError] or ErrNotVisible: do NOT repeat the transaction then.
 // Nesting and limits are those of [Client.Scope].

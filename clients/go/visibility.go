@@ -10,7 +10,7 @@ import (
 const visibleWithin = 2 * time.Second
 
 var errNoRecord = errors.New("a transaction is open outside Write without Transaction, Write did not get its " +
-	"context, or the store function left its query to a goroutine or never ran it")
+	"context, or the save function left its query to a goroutine or never ran it")
 
 // checkVisible runs Config.IsVisible for each number, and stops at the first failure.
 func checkVisible(reservations ...*Reservation) error {

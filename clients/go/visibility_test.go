@@ -39,7 +39,7 @@ func TestAFailedVisibilityCheckNamesItsRecordAndSettlesNothing(t *testing.T) {
 	}
 }
 
-func TestVisibilityCheckRunsAfterTheCommitForStoredRecordsWithItsOwnContext(t *testing.T) {
+func TestVisibilityCheckRunsAfterTheCommitForSavedRecordsWithItsOwnContext(t *testing.T) {
 	test(t, func(t *testing.T, g *gateway) {
 		type txKey struct{}
 		request, commit := context.WithCancel(context.WithValue(t.Context(), txKey{}, "tx"))

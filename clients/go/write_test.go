@@ -47,7 +47,7 @@ func TestWriteCancelsByIDIfNumbersArriveAfterItsDeadline(t *testing.T) {
 	})
 }
 
-func TestWriteStoresNothingUnderAnExpiredOrMalformedReservation(t *testing.T) {
+func TestWriteSavesNothingUnderAnExpiredOrMalformedReservation(t *testing.T) {
 	for reply, code := range map[string]string{
 		array("id.0:inbox", "1"): "TIMEOUT", array("id.9:inbox", "x"): "PROTOCOL", array(): "PROTOCOL",
 	} {
@@ -81,13 +81,13 @@ func TestWriteCancelsOnlyAfterARollback(t *testing.T) {
 	}
 }
 
-func TestAWriteStoresOnceAndReturnsItsNumbersWithTheLateRecords(t *testing.T) {
+func TestAWriteSavesOnceAndReturnsItsNumbersWithTheLateRecords(t *testing.T) {
 	test(t, func(t *testing.T, g *gateway) {
 		g.on("SEQ.SETTLE", rule{reply: array("other")})
-		storeCount := 0
-		seqs, err := g.client.WriteMany(t.Context(), group, func([]int64) error { storeCount++; return nil })
+		saveCount := 0
+		seqs, err := g.client.WriteMany(t.Context(), group, func([]int64) error { saveCount++; return nil })
 		equal[error](t, err, &seqsvr.LateCommitError{Counters: group[1:], Seqs: []int64{2}})
-		equal(t, []any{seqs, storeCount}, []any{[]int64{1, 2}, 1})
+		equal(t, []any{seqs, saveCount}, []any{[]int64{1, 2}, 1})
 		seq, err := g.client.Write(t.Context(), other, taking(0))
 		equal(t, []any{seq, err}, []any{int64(3), &seqsvr.LateCommitError{Counters: group[1:], Seqs: []int64{3}}})
 	})
@@ -127,13 +127,13 @@ func TestWritesAndFeedsRejectAUUIDWithCapitalsUnlessItIsAllowed(t *testing.T) {
 func TestARepeatableWriteRenumbersOnlyLateCountersAndGivesUpAfterFiveRounds(t *testing.T) {
 	test(t, func(t *testing.T, g *gateway) {
 		g.on("SEQ.SETTLE", rule{reply: array("other")})
-		stored := ""
+		saved := ""
 		_, err := g.client.WriteManyRepeatable(t.Context(), group, func(seqs []int64) error {
-			stored += fmt.Sprint(seqs)
+			saved += fmt.Sprint(seqs)
 			return nil
 		})
 		is(t, err, seqsvr.ErrLate)
-		equal(t, stored, "[1 2][1 3][1 4][1 5][1 6]")
+		equal(t, saved, "[1 2][1 3][1 4][1 5][1 6]")
 	})
 }
 

@@ -15,7 +15,7 @@ POLL_S = 0.002
 
 
 class Attempt:
-    """Needs no lock: a write announces its store BEFORE it checks `is_stopped`."""
+    """Needs no lock: a write announces its save BEFORE it checks `is_stopped`."""
 
     def __init__(self, commands: Commands) -> None:
         self._commands = commands
@@ -41,7 +41,7 @@ class Attempt:
             await self._commands.io.sleep(POLL_S)
 
     async def stop(self) -> None:
-        """Refuses every further store, and waits for running ones until their numbers expire."""
+        """Refuses every further save, and waits for running ones until their numbers expire."""
         self.is_stopped = True
         while any(it.ticket and not it.ticket.has_expired() for it in self.running.copy()):
             await self._commands.io.sleep(POLL_S)

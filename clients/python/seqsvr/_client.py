@@ -333,7 +333,7 @@ class Reservation(BaseReservation):
     """Numbers that readers wait for until `settle`, `cancel` or the write timeout."""
 
     def settle(self, *, independent: bool = False) -> None:
-        """Call it AFTER the commit. On LateError, store the record again under a new number.
+        """Call it AFTER the commit. On LateError, save the record again under a new number.
 
         In a scope or a Django transaction it takes effect after the commit, unless `independent`.
         """

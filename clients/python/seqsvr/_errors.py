@@ -44,7 +44,7 @@ class SeqError(Exception):
 
 
 class LateError(SeqError):
-    """Readers may have passed a stored record. Write it again, or in a scope, roll back."""
+    """Readers may have passed a saved record. Write it again, or in a scope, roll back."""
 
     code = "TIMEOUT"
 

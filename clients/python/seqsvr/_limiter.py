@@ -1,6 +1,6 @@
 """Limits how many writes run at once while the database is slow.
 
-A late record is stored again, so without a limit an overloaded database gets ever more work.
+A late record is saved again, so without a limit an overloaded database gets ever more work.
 """
 
 import math
@@ -25,9 +25,9 @@ _REFUSAL = "the database is slow, so writes are limited; nothing was reserved or
 
 @dataclass
 class Round:
-    """Describes one call of `store`. `lasts_s` is the time that it had, or 0 if it did not run."""
+    """Describes one call of `save`. `lasts_s` is the time that it had, or 0 if it did not run."""
 
-    store_s: float = 0
+    save_s: float = 0
     lasts_s: float = 0
     has_succeeded: bool = False
 
@@ -96,16 +96,16 @@ class Limiter:
 
     def _learn(self, outcome: Round, *, is_current: bool) -> None:
         window = self._window
-        if outcome.store_s >= outcome.lasts_s:
+        if outcome.save_s >= outcome.lasts_s:
             self._score = min(LATE_SCORE_MAX, self._score + 1)
             if self._score == LATE_SCORE_MAX and is_current:
                 self._window = Window(outcome.lasts_s, time.monotonic())
         elif outcome.has_succeeded:
             self._score = max(0, self._score - 1)
             if window and is_current:
-                window.fastest_s = min(window.fastest_s, outcome.store_s)
+                window.fastest_s = min(window.fastest_s, outcome.save_s)
                 # The limit grows only while queueing takes little of the time to spare.
-                if outcome.store_s < window.fastest_s + (outcome.lasts_s - window.fastest_s) / 4:
+                if outcome.save_s < window.fastest_s + (outcome.lasts_s - window.fastest_s) / 4:
                     window.limit += 1
                 if self._score == 0 and not self._repeats and not self._fresh:
                     self._window = None
@@ -115,7 +115,7 @@ class Limiter:
         while queue := self._repeats or self._fresh:
             if window:
                 if now - window.admitted_at >= window.lasts_s:
-                    # Stores that hang must not keep the permits.
+                    # Saves that hang must not keep the permits.
                     window = self._window = Window(window.lasts_s, now)
                 if window.running >= window.limit:
                     return

@@ -33,8 +33,8 @@ class BaseScope:
         self._has_failed = False
         self._count = 0
         self._tickets: list[Ticket] = []
-        self._doubtful: list[Ticket] = []  # Their store failed, so only a rollback frees them.
-        self._rollbacks: list[RolledBack] = []  # A store or an inner scope raised these first.
+        self._doubtful: list[Ticket] = []  # Their save failed, so only a rollback frees them.
+        self._rollbacks: list[RolledBack] = []  # A save or an inner scope raised these first.
 
     def _check_unused(self) -> None:
         if self._chain:
@@ -76,7 +76,7 @@ class BaseScope:
                 scope._count += count
 
     def _hold(self, ticket: Ticket, error: BaseException | None = None) -> None:
-        """Takes a ticket whose `store` has returned, or has raised `error`."""
+        """Takes a ticket whose `save` has returned, or has raised `error`."""
         with self._lock:
             if self._is_open:
                 ticket.is_rolled_back = self._claim_rollback(error)
@@ -133,7 +133,7 @@ class BaseScope:
         return tickets
 
     def _claim_rollback(self, error: BaseException | None) -> bool:
-        """A RolledBack proves something only about the store or scope that first raised it."""
+        """A RolledBack proves something only about the save or scope that first raised it."""
         if not isinstance(error, RolledBack) or error in self._rollbacks:
             return False
         for scope in self._chain:

@@ -1,4 +1,4 @@
-"""Writes a record: reserves its numbers, stores it, and settles."""
+"""Writes a record: reserves its numbers, saves it, and settles."""
 
 import time
 from collections.abc import Callable, Sequence
@@ -30,13 +30,13 @@ RESERVE_MIN_S = 0.05
 
 
 @dataclass
-class _Store:
-    """One call of `store`. A task that it starts inherits this, and may outlive it."""
+class _Save:
+    """One call of `save`. A task that it starts inherits this, and may outlive it."""
 
     is_running: bool = True
 
 
-_current_store: ContextVar[_Store | None] = ContextVar("seqsvr_store", default=None)
+_current_save: ContextVar[_Save | None] = ContextVar("seqsvr_save", default=None)
 
 
 class Write:
@@ -46,7 +46,7 @@ class Write:
         limiter: Limiter,
         check: VisibilityCheck | None,
         counters: Sequence[Counter],
-        store: Callable[[list[int]], object],
+        save: Callable[[list[int]], object],
         *,
         scope: BaseScope | None,
         independent: bool,
@@ -61,7 +61,7 @@ class Write:
         self._counters = counters
         self._check = check
         self._scope = scope_of(scope, independent=independent)
-        self._store = store
+        self._save = save
         self._independent = independent
         self._repeatable = repeatable
         self._seqs: dict[str, int] = {}
@@ -89,7 +89,7 @@ class Write:
         if not late:
             return seqs
         if not self._independent and await self._io.in_django_thread(_django.is_in_transaction):
-            raise LateError(f"the store of {late} was late: roll the transaction back")
+            raise LateError(f"the record of {late} was late: roll the transaction back")
         raise late_commit_error("write", ticket.numbers(late), seqs)
 
     async def _settle_or_repeat(self, ticket: Ticket) -> list[int]:
@@ -109,7 +109,7 @@ class Write:
         return [self._seqs[name] for name in self._names]
 
     async def _run_in(self, scope: BaseScope, watched: WatchedWrite) -> list[int]:
-        """Stores once and without a permit, because the transaction may hold locks."""
+        """Saves once and without a permit, because the transaction may hold locks."""
         await self._commands.migrate(self._counters)
         scope._admit(len(set(self._names)))
         ticket = Ticket(self._commands, self._kind, self._names, self._check)
@@ -122,10 +122,10 @@ class Write:
             raise
         token = current_scope.set(scope)
         try:
-            await self._store_under(ticket, Round())
+            await self._save_under(ticket, Round())
             if ticket.has_expired():
                 kind = ExpiredError if watched.attempts and scope._is_open else LateError
-                raise kind(f"the store of {ticket.names} was late: roll the transaction back")
+                raise kind(f"the record of {ticket.names} was late: roll the transaction back")
         except BaseException as error:
             scope._hold(ticket, error)
             raise
@@ -135,7 +135,7 @@ class Write:
         return list(ticket.seqs)
 
     async def _round(self, names: list[str], *, is_repeat: bool) -> Ticket:
-        """Reserves and stores. The caller must settle the ticket."""
+        """Reserves and saves. The caller must settle the ticket."""
         commands, permit, outcome = self._commands, None, Round()
         if self._limiter.is_limiting and not await self._is_nested():
             end = time.monotonic() + commands.timeout_s
@@ -148,7 +148,7 @@ class Write:
             try:
                 await ticket.reserve()
                 ticket.commands = self._commands
-                await self._store_under(ticket, outcome)
+                await self._save_under(ticket, outcome)
             finally:
                 self._limiter.release(permit, outcome)
         except RolledBack as error:
@@ -159,30 +159,30 @@ class Write:
             raise
         except Exception:
             # Once the time is over, a cancel only shows the owner that this writer is not dead.
-            if 0 < outcome.lasts_s <= outcome.store_s:
+            if 0 < outcome.lasts_s <= outcome.save_s:
                 await ticket.cancel()
             raise
         return ticket
 
     async def _is_nested(self) -> bool:
         """A nested write must never wait, because it may hold locks that the others need."""
-        store, scope = _current_store.get(), current_scope.get()
-        if (store and store.is_running) or (scope and scope._is_open):
+        save, scope = _current_save.get(), current_scope.get()
+        if (save and save.is_running) or (scope and scope._is_open):
             return True
         return await self._io.in_django_thread(_django.is_in_transaction)
 
-    async def _store_under(self, ticket: Ticket, outcome: Round) -> None:
+    async def _save_under(self, ticket: Ticket, outcome: Round) -> None:
         self._seqs.update(zip(ticket.names, ticket.seqs, strict=True))
-        store, started_at = _Store(), time.monotonic()
-        token = _current_store.set(store)
+        save, started_at = _Save(), time.monotonic()
+        token = _current_save.set(save)
         try:
-            result = self._store([self._seqs[name] for name in self._names])
+            result = self._save([self._seqs[name] for name in self._names])
             await finish(self._io.resolve, result, self._commands.timeout_s)
             outcome.has_succeeded = True
         finally:
-            outcome.store_s, outcome.lasts_s = time.monotonic() - started_at, ticket.lasts_s
-            store.is_running = False
-            _current_store.reset(token)
+            outcome.save_s, outcome.lasts_s = time.monotonic() - started_at, ticket.lasts_s
+            save.is_running = False
+            _current_save.reset(token)
 
 
 class BaseReservation:
@@ -227,7 +227,7 @@ class BaseReservation:
 
 
 def unwrap_result(error: LateCommitError, counter: Counter) -> None:
-    """Gives the error of a `write` its one number, unless the error came from its `store`."""
+    """Gives the error of a `write` its one number, unless the error came from its `save`."""
     if len(error.late) == 1:
         late_counter, seq = error.late[0]
         if late_counter == plain(counter) and error.result == [seq]:

@@ -285,7 +285,7 @@ class Reservation(BaseReservation):
     """Numbers that readers wait for until `settle`, `cancel` or the write timeout."""
 
     async def settle(self, *, independent: bool = False) -> None:
-        """Call it AFTER the commit. On LateError, store the record again under a new number."""
+        """Call it AFTER the commit. On LateError, save the record again under a new number."""
         await self._settle(independent=independent)
 
     async def cancel(self) -> None:

@@ -52,23 +52,23 @@ async def test_next_never_gets_the_reply_of_a_cancelled_call(gateway, client):
     assert await client.next("a") == 1
 
 
-async def test_write_awaits_a_coroutine_that_store_returns(client):
+async def test_write_awaits_a_coroutine_that_save_returns(client):
     rows = asyncio.Queue()
 
-    async def store(seq):
+    async def save(seq):
         return rows.put(seq)
 
-    assert await client.write("a", store) == rows.get_nowait()
+    assert await client.write("a", save) == rows.get_nowait()
 
 
-async def test_write_cancelled_before_store_frees_its_numbers(gateway, client):
+async def test_write_cancelled_before_save_frees_its_numbers(gateway, client):
     gateway.script["SEQ.RESERVE"] = [SILENCE]
     await cancel_when(client.write("a", pytest.fail), lambda: gateway.got["SEQ.RESERVE"])
     await client.aclose()
     assert gateway.got["SEQ.CANCEL"] == gateway.got["SEQ.RESERVE"]
 
 
-async def test_write_cancelled_during_store_lets_its_numbers_expire(gateway, client):
+async def test_write_cancelled_during_save_lets_its_numbers_expire(gateway, client):
     seqs = []
     await cancel_when(
         client.write("a", lambda seq: seqs.append(seq) or asyncio.Future()), seqs.copy
@@ -77,7 +77,7 @@ async def test_write_cancelled_during_store_lets_its_numbers_expire(gateway, cli
     assert gateway.got["SEQ.CANCEL"] == gateway.got["SEQ.SETTLE"] == []
 
 
-async def test_write_cancelled_after_store_settles(gateway, client):
+async def test_write_cancelled_after_save_settles(gateway, client):
     with pytest.raises(asyncio.CancelledError):
         await asyncio.create_task(client.write("a", lambda seq: asyncio.current_task().cancel()))
     await client.aclose()
@@ -124,7 +124,7 @@ async def test_writes_are_limited_after_a_stall_until_the_database_recovers(
 ):
     running = []
 
-    async def store(seq):
+    async def save(seq):
         running.append(commit := asyncio.Future())
         if await commit == "nested":
             await client.write("b", str)
@@ -134,7 +134,7 @@ async def test_writes_are_limited_after_a_stall_until_the_database_recovers(
             running.pop().set_result(result)
 
     async def start_unlimited():
-        writes = asyncio.gather(*(client.write("a", store, repeatable=True) for _ in range(20)))
+        writes = asyncio.gather(*(client.write("a", save, repeatable=True) for _ in range(20)))
         await eventually(lambda: len(running) == 20)
         return writes
 

@@ -115,7 +115,7 @@ def test_stable_never_goes_back_and_rejects_a_cursor_ahead(gateway, client):
         client.stable("a", 5)
 
 
-def test_write_stores_once_and_reports_a_late_commit_with_its_numbers(gateway, client):
+def test_write_saves_once_and_reports_a_late_commit_with_its_numbers(gateway, client):
     gateway.script["SEQ.SETTLE"], rounds = [["b"], ["7"]], []
     with pytest.raises(seqsvr.LateCommitError, match="do not repeat the write") as many:
         client.write_many(["a", "b"], rounds.append)
@@ -143,7 +143,7 @@ def test_write_logs_a_late_record_at_most_once_a_minute(gateway, client, caplog)
 
 
 @pytest.mark.parametrize("error", [seqsvr.RolledBack(), OSError(), StopIteration()])
-def test_write_raises_the_error_of_store_and_cancels_only_a_rollback(gateway, client, error):
+def test_write_raises_the_error_of_save_and_cancels_only_a_rollback(gateway, client, error):
     with pytest.raises(type(error)) as caught:
         client.write("a", fail(error))
     assert caught.value is error
@@ -152,7 +152,7 @@ def test_write_raises_the_error_of_store_and_cancels_only_a_rollback(gateway, cl
 
 
 @pytest.mark.parametrize(
-    "store",
+    "save",
     [
         asyncio.sleep,
         lambda seq: (yield),
@@ -161,9 +161,9 @@ def test_write_raises_the_error_of_store_and_cancels_only_a_rollback(gateway, cl
         lambda seq: (it for it in [seq]),
     ],
 )
-def test_write_rejects_a_store_that_has_not_run(gateway, client, store):
+def test_write_rejects_a_save_that_has_not_run(gateway, client, save):
     with pytest.raises(TypeError, match="must"):
-        client.write("a", store)
+        client.write("a", save)
     assert gateway.got["SEQ.SETTLE"] == []
 
 

@@ -82,12 +82,12 @@ def test_visibility_check_runs_after_the_commit_and_raises_after_the_hooks(gatew
     assert (calls, settles) == (["commit", ("a", 1), "hook"], [])
 
 
-def test_write_stores_once_after_an_outage_longer_than_the_write_timeout(gateway, client, expire):
+def test_write_saves_once_after_an_outage_longer_than_the_write_timeout(gateway, client, expire):
     gateway.script["SEQ.RESERVE"] = [lambda: expire() or Exception("LOADING UNAVAILABLE: down")]
-    stored = []
+    saved = []
     with atomic():
-        client.write("a", stored.append)
-    assert (stored, gateway.ended()) == ([2], {1: "cancelled", 2: "settled"})
+        client.write("a", saved.append)
+    assert (saved, gateway.ended()) == ([2], {1: "cancelled", 2: "settled"})
     assert len({words[1] for words in gateway.got["SEQ.RESERVE"]}) == 2
 
 
@@ -113,7 +113,7 @@ def test_write_that_is_already_late_asks_for_a_rollback(gateway, client, expire)
     assert (gateway.last, gateway.ended()) == (1, {})
 
 
-def test_repeatable_write_that_is_already_late_stores_again_before_it_returns(client, expire):
+def test_repeatable_write_that_is_already_late_saves_again_before_it_returns(client, expire):
     with atomic():
         assert client.write("a", lambda seq: seq == 1 and expire(), repeatable=True) == 2
 
@@ -219,7 +219,7 @@ def test_transaction_waits_for_what_is_open_around_it(client, settles, outer):
     assert len(settles) == 1
 
 
-def test_write_rejects_a_manual_transaction_unless_store_commits(client, settles):
+def test_write_rejects_a_manual_transaction_unless_save_commits(client, settles):
     transaction.set_autocommit(False)
     try:
         connection.cursor().execute("BEGIN")

@@ -6,8 +6,8 @@ from support import LASTS_S
 from seqsvr._limiter import FIRST_LIMIT, LATE_SCORE_MAX, Limiter, Round
 from seqsvr._transport.blocking_io import run
 
-LATE = Round(store_s=LASTS_S, lasts_s=LASTS_S, has_succeeded=True)
-PROMPT = Round(store_s=1, lasts_s=LASTS_S, has_succeeded=True)
+LATE = Round(save_s=LASTS_S, lasts_s=LASTS_S, has_succeeded=True)
+PROMPT = Round(save_s=1, lasts_s=LASTS_S, has_succeeded=True)
 
 
 def acquire(limiter, while_waiting=pytest.fail, *, is_repeat=False):
@@ -42,7 +42,7 @@ def test_limiter_admits_a_late_record_before_a_waiting_new_write():
     assert len(permits) == FIRST_LIMIT - 1
 
 
-def test_limiter_reclaims_the_permits_of_hung_stores(expire):
+def test_limiter_reclaims_the_permits_of_hung_saves(expire):
     limiter = Limiter()
     permits = take_all_permits(limiter)
     assert acquire(limiter, expire, is_repeat=True) not in permits

@@ -31,7 +31,7 @@ def test_outermost_scope_settles_writes_groups_and_reservations(gateway, client)
     assert gateway.ended() == dict.fromkeys(range(1, 6), "settled")
 
 
-def test_caught_error_leaves_the_numbers_of_its_store_or_scope_to_expire(gateway, client):
+def test_caught_error_leaves_the_numbers_of_its_save_or_scope_to_expire(gateway, client):
     with client.scope():
         with suppress(OSError):
             client.write("a", fail(OSError()))
@@ -42,7 +42,7 @@ def test_caught_error_leaves_the_numbers_of_its_store_or_scope_to_expire(gateway
     assert gateway.ended() == {3: "settled"}
 
 
-def test_rollback_cancels_a_failed_store_but_not_a_failed_inner_scope(gateway, client):
+def test_rollback_cancels_a_failed_save_but_not_a_failed_inner_scope(gateway, client):
     with pytest.raises(RolledBack), client.scope():
         client.write("a", str)
         with suppress(KeyError):
@@ -80,16 +80,16 @@ def test_rollback_cancels_only_where_it_was_first_raised(gateway, client, indepe
 
 @pytest.mark.parametrize("has_parent_failed", [False, True])
 async def test_background_scope_waits_for_its_own_end(gateway, async_client, has_parent_failed):
-    stored, committed = asyncio.Event(), asyncio.Event()
+    saved, committed = asyncio.Event(), asyncio.Event()
 
     async def background(_):
-        await async_client.write("a", lambda seq: stored.set())
+        await async_client.write("a", lambda seq: saved.set())
         await committed.wait()
 
     with suppress(OSError):
         async with async_client.scope():
             task = asyncio.create_task(async_client.scope(background))
-            await stored.wait()
+            await saved.wait()
             if has_parent_failed:
                 raise OSError
     assert gateway.ended() == {}
@@ -126,7 +126,7 @@ def test_explicit_scope_reaches_a_thread_and_overrides_the_inherited_one(gateway
     assert gateway.ended() == dict.fromkeys([1, 2, 3], "settled")
 
 
-def test_late_store_runs_once_and_asks_for_a_rollback(gateway, client, expire):
+def test_late_save_runs_once_and_asks_for_a_rollback(gateway, client, expire):
     with client.scope(), pytest.raises(LateError, match="roll the transaction back") as caught:
         client.write("a", expire)
     assert not isinstance(caught.value, LateCommitError)

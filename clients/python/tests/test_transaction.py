@@ -86,7 +86,7 @@ async def test_task_that_has_not_started_is_awaited(gateway, async_client, db):
     assert (task.result(), rows_of(db), gateway.ended()) == (1, [(1,)], {1: "settled"})
 
 
-async def test_gather_stores_nothing_after_a_sibling_has_failed(gateway, async_client, db):
+async def test_gather_saves_nothing_after_a_sibling_has_failed(gateway, async_client, db):
     async def duplicate():
         raise KeyError
 
@@ -100,7 +100,7 @@ async def test_gather_stores_nothing_after_a_sibling_has_failed(gateway, async_c
     assert (rows_of(db), gateway.ended()) == ([], {1: "cancelled"})
 
 
-@pytest.mark.parametrize("place", ["store", "block", "end"])
+@pytest.mark.parametrize("place", ["save", "block", "end"])
 async def test_request_that_anyio_cancels_rolls_back_and_frees_its_numbers(
     gateway, async_client, db, place
 ):
@@ -123,7 +123,7 @@ async def test_request_that_anyio_cancels_rolls_back_and_frees_its_numbers(
         with anyio.CancelScope() as request:
             async with async_client.transaction(begin()):
                 await async_client.write(
-                    "a", lambda seq: [insert_into(db)(seq), cancel_at("store")]
+                    "a", lambda seq: [insert_into(db)(seq), cancel_at("save")]
                 )
                 await cancel_at("block")
                 request.cancel()

@@ -16,7 +16,7 @@ Groups = dict[int, list[Row]]
 
 @dataclass(kw_only=True)
 class Scan:
-    """A store may cut its answers by size, so one page can take several reads.
+    """A database may cut its answers by size, so one page can take several reads.
 
     A short result is the end only if it is empty, or ends at `safe` or at `latest`. A further read
     adds no row that is recent or above `safe`, because that may be an edit of a collected one.

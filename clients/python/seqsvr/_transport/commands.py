@@ -88,7 +88,7 @@ class Commands:
             )
 
     async def migrate(self, counters: Sequence[Counter]) -> None:
-        """Advances a key above the counter `str(key)`, which stored records may have used."""
+        """Advances a key above the counter `str(key)`, which saved records may have used."""
         for counter in counters:
             names = (str(counter), name_of(counter))
             if not isinstance(counter, str) or names[0] == names[1] or names in self._migrated:

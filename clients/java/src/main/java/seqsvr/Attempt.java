@@ -9,7 +9,7 @@ import seqsvr.SeqClient.ExpiredException;
 
 /**
  * Watches the writes in one run of a transaction's work, including those of nested scopes. It needs
- * no lock, because a write announces its store BEFORE it checks whether the attempt has stopped.
+ * no lock, because a write announces its save BEFORE it checks whether the attempt has stopped.
  */
 final class Attempt {
   /** The part of a number's time that must be left for the COMMIT. */
@@ -40,7 +40,7 @@ final class Attempt {
     }
   }
 
-  /** Refuses every further store, and waits for running ones until their numbers expire. */
+  /** Refuses every further save, and waits for running ones until their numbers expire. */
   void stop() {
     isStopped = true;
     for (WatchedWrite write : running) {
@@ -74,7 +74,7 @@ final class Attempt {
       for (Attempt attempt : attempts) attempt.running.add(this);
     }
 
-    /** Returns the reservation if its store may begin. Otherwise it cancels it and throws. */
+    /** Returns the reservation if its save may begin. Otherwise it cancels it and throws. */
     Reservation admit(Reservation reserved) {
       reservation = reserved;
       if (isRefused()) {

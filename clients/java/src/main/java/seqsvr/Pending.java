@@ -12,22 +12,22 @@ import seqsvr.SeqClient.RolledBack;
 
 /** A reservation that waits for the end of a scope or of a Spring transaction. */
 record Pending(Reservation reservation, Outcome outcome) {
-  /** How a store or a scope has ended. */
+  /** How a save or a scope has ended. */
   enum Outcome {
     SUCCEEDED,
-    /** It may be late, because the record was stored again under a newer number. */
+    /** It may be late, because the record was saved again under a newer number. */
     REPLACED,
     /** The record may still be committed, so its reservation must expire. */
     FAILED,
     ROLLED_BACK;
 
-    /** RolledBack proves a rollback only to the first store or scope that asks. */
+    /** RolledBack proves a rollback only to the first save or scope that asks. */
     static Outcome of(Throwable error) {
       return error instanceof RolledBack it && !it.isClaimed.getAndSet(true) ? ROLLED_BACK : FAILED;
     }
   }
 
-  boolean isStored() {
+  boolean isSaved() {
     return outcome == Outcome.SUCCEEDED || outcome == Outcome.REPLACED;
   }
 
@@ -38,7 +38,7 @@ record Pending(Reservation reservation, Outcome outcome) {
   /** Settles or cancels each reservation after the transaction, and only then reports late ones. */
   static void settleAll(List<Pending> all, Object result) {
     long[] elapsedMs = all.stream().mapToLong(it -> it.reservation.elapsedMs()).toArray();
-    for (Pending pending : all) if (pending.isStored()) pending.reservation.requireVisible();
+    for (Pending pending : all) if (pending.isSaved()) pending.reservation.requireVisible();
     List<Numbered> late = new ArrayList<>();
     boolean isReachable = true;
     for (int at = 0; at < all.size(); at++) {
@@ -49,7 +49,7 @@ record Pending(Reservation reservation, Outcome outcome) {
           elapsedMs[at] < reservation.lastsMs ? List.of() : reservation.counters;
       try {
         if (isReachable && pending.isRolledBack()) reservation.sendCancel();
-        if (isReachable && pending.isStored()) verdict = reservation.sendSettle(elapsedMs[at]);
+        if (isReachable && pending.isSaved()) verdict = reservation.sendSettle(elapsedMs[at]);
       } catch (RedisException error) {
         LOG.log(WARNING, "a settle or cancel failed, so readers wait for the write timeout", error);
         // An outage must not cost the caller one timeout for each record.

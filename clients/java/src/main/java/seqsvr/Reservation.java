@@ -60,7 +60,7 @@ public final class Reservation {
    * Spring transaction, where it takes effect after the commit. If that commit is late, it throws
    * LateCommitException. In an after-commit hook, it is immediate.
    *
-   * @throws SeqClient.LateException if readers may have passed the record. Reserve again, and store
+   * @throws SeqClient.LateException if readers may have passed the record. Reserve again, and save
    *     it under the new numbers.
    * @throws RedisException if no node answered within the timeout. The call may be repeated.
    */
@@ -99,7 +99,7 @@ public final class Reservation {
     var pending = new Pending(this, isOverdue() ? Outcome.FAILED : Outcome.SUCCEEDED);
     if (scope == null) SpringTransaction.holdSettle(pending);
     else scope.hold(pending);
-    if (pending.isStored()) return;
+    if (pending.isSaved()) return;
     if (scope != null && scope.isInOpenTransaction()) throw new SeqClient.ExpiredException(this);
     throw SeqClient.LateException.beforeCommit(numbers());
   }

@@ -70,7 +70,7 @@ final class ReserveCall {
     if (!reservation.isOverdue()) return reservation;
     words = null;
     reservation.cancel(deadline.atMostMs(CANCEL_MAX_MS));
-    throw new Errors.Failed("TIMEOUT", "the numbers arrived too late to store a record", null);
+    throw new Errors.Failed("TIMEOUT", "the numbers arrived too late to save a record", null);
   }
 
   /** An owner remembers short ids at less cost, so this is not a UUID. */

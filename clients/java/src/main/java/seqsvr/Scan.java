@@ -10,7 +10,7 @@ import seqsvr.Gaps.Gap;
 import seqsvr.Stability.Recent;
 
 /**
- * Checks and collects the rows for one page. A store may cut its answers by size, so a short result
+ * Checks and collects the rows for one page. A database may cut its answers by size, so a short result
  * is the end only if it is empty, or ends at {@code safe} or at {@code latest}. A further read adds
  * no row that is recent or above {@code safe}, because that may be an edit of a collected one.
  */

@@ -143,7 +143,7 @@ final class Scope {
     }
     var kept =
         inner.stream()
-            .filter(it -> it.isRolledBack() || (it.isStored() && outcome == Outcome.SUCCEEDED))
+            .filter(it -> it.isRolledBack() || (it.isSaved() && outcome == Outcome.SUCCEEDED))
             .toList();
     return parent == null ? kept : parent.passOutward(kept);
   }

@@ -33,7 +33,7 @@ public final class SeqClient implements AutoCloseable {
   private static final Duration STABLE_WAIT_MAX = Duration.ofSeconds(60);
   private static final String NO_CALLBACK = "the callback must not be null";
 
-  /** Throw it in a store or scope after your ROLLBACK has succeeded, never for a failed COMMIT. */
+  /** Throw it in a save or scope after your ROLLBACK has succeeded, never for a failed COMMIT. */
   public static final class RolledBack extends RuntimeException {
     private static final long serialVersionUID = 1;
 
@@ -110,15 +110,16 @@ public final class SeqClient implements AutoCloseable {
   }
 
   /**
-   * Stores a record under its numbers, and either commits it or leaves it in the transaction of a
-   * scope or of Spring. It runs once, unless the client is {@link #repeatable}.
+   * The callback {@code save} of a write. It saves a record under its numbers, and either commits
+   * it or leaves it in the transaction of a scope or of Spring. It runs once, unless the client is
+   * {@link #repeatable}.
    *
    * <p>It must finish before it returns. For a future, use {@link #writeAndAwait}. It is never
    * serialized.
    */
   @FunctionalInterface
   public interface Store<Seqs, Failure extends Exception> extends Serializable {
-    /** Stores the record under its number, or the records under theirs. */
+    /** Saves the record under its number, or the records under theirs. */
     void store(Seqs seqs) throws Failure;
   }
 
@@ -264,7 +265,7 @@ public final class SeqClient implements AutoCloseable {
   /**
    * Returns a client on the same connections with another timeout, from 1 ms to one day. The
    * default is 30 s. It covers connecting and all resends of one command, whatever Lettuce's
-   * settings. A write has it once to reserve and once to settle; it does not limit the store.
+   * settings. A write has it once to reserve and once to settle; it does not limit the save.
    */
   public SeqClient withTimeout(Duration timeout) {
     long ms = toMs("timeout", timeout, Duration.ofMillis(1), TIMEOUT_MAX);
@@ -273,7 +274,7 @@ public final class SeqClient implements AutoCloseable {
 
   /**
    * Returns a client on the same connections that does not wait for a Spring transaction, or for a
-   * scope that an ordinary client has opened. Use it only for a store or scope that commits by
+   * scope that an ordinary client has opened. Use it only for a save or scope that commits by
    * itself, such as with REQUIRES_NEW.
    */
   public SeqClient independent() {
@@ -281,10 +282,10 @@ public final class SeqClient implements AutoCloseable {
   }
 
   /**
-   * Returns a client on the same connections whose writes run a late store again with higher
-   * numbers, up to five times in all. Such a store must upsert by the record's id and KEEP THE
-   * HIGHER NUMBER. A late record waits up to 10 minutes to be stored again. In a scope or {@link
-   * #transaction}, a store still runs once.
+   * Returns a client on the same connections whose writes run a late save again with higher
+   * numbers, up to five times in all. Such a save must upsert by the record's id and KEEP THE
+   * HIGHER NUMBER. A late record waits up to 10 minutes to be saved again. In a scope or {@link
+   * #transaction}, a save still runs once.
    */
   public SeqClient repeatable() {
     return new SeqClient(this, gateway, timeoutMs, with(Option.REPEATABLE), scope, visibility);
@@ -372,10 +373,10 @@ public final class SeqClient implements AutoCloseable {
   }
 
   /** Does {@link #writeMany} for one counter. The result of a late commit is a Long. */
-  public <Failure extends Exception> long write(Counter counter, Store<Long, Failure> store)
+  public <Failure extends Exception> long write(Counter counter, Store<Long, Failure> save)
       throws Failure, InterruptedException {
-    Objects.requireNonNull(store, NO_CALLBACK);
-    return new Write<Failure>(this, groupOf(List.of(counter)), seqs -> store.store(seqs.getFirst()))
+    Objects.requireNonNull(save, NO_CALLBACK);
+    return new Write<Failure>(this, groupOf(List.of(counter)), seqs -> save.store(seqs.getFirst()))
         .run(seqs -> seqs.getFirst());
   }
 
@@ -385,46 +386,46 @@ public final class SeqClient implements AutoCloseable {
    * it again. The reservation is settled or cancelled even if the thread is interrupted.
    *
    * <p>Inside a {@link #scope(Work) scope} or a Spring transaction, the reservation is settled
-   * after the commit, which throws a LateException if it comes too late. The store never runs after
+   * after the commit, which throws a LateException if it comes too late. The save never runs after
    * this method has returned.
    *
    * <p>While the database is slow, a write may wait 5 s and then fail with RESOURCE_EXHAUSTED
-   * before anything is stored.
+   * before anything is saved.
    *
-   * @throws LateCommitException if the store has committed too late, unless the client is {@link
+   * @throws LateCommitException if the save has committed too late, unless the client is {@link
    *     #repeatable}. Its result is the list of numbers.
    * @throws IllegalArgumentException if a key contains a UUID with capitals
-   * @throws InterruptedException if the thread was interrupted before the record was stored
+   * @throws InterruptedException if the thread was interrupted before the record was saved
    */
   public <Failure extends Exception> List<Long> writeMany(
-      List<Counter> counters, Store<List<Long>, Failure> store)
+      List<Counter> counters, Store<List<Long>, Failure> save)
       throws Failure, InterruptedException {
-    Objects.requireNonNull(store, NO_CALLBACK);
-    return new Write<Failure>(this, groupOf(counters), store::store).run(seqs -> seqs);
+    Objects.requireNonNull(save, NO_CALLBACK);
+    return new Write<Failure>(this, groupOf(counters), save::store).run(seqs -> seqs);
   }
 
   /** Does {@link #writeManyAndAwait} for one counter. */
-  public long writeAndAwait(Counter counter, Function<Long, ?> store)
+  public long writeAndAwait(Counter counter, Function<Long, ?> save)
       throws ExecutionException, InterruptedException {
-    Objects.requireNonNull(store, NO_CALLBACK);
-    Write.Store<ExecutionException> blocking =
-        seqs -> StoreResult.await(store.apply(seqs.getFirst()), timeoutMs);
+    Objects.requireNonNull(save, NO_CALLBACK);
+    Write.Save<ExecutionException> blocking =
+        seqs -> SaveResult.await(save.apply(seqs.getFirst()), timeoutMs);
     return new Write<>(this, groupOf(List.of(counter)), blocking).run(seqs -> seqs.getFirst());
   }
 
   /**
-   * Does {@link #writeMany} for a store that returns a Future, a CompletionStage or a Publisher, or
+   * Does {@link #writeMany} for a save that returns a Future, a CompletionStage or a Publisher, or
    * up to three levels of collections, maps and arrays of them. It subscribes to each Publisher,
    * and blocks until all have ended, or fails with TIMEOUT after the client's timeout.
    *
    * @throws ExecutionException if one fails. RolledBack is thrown unwrapped if all fail with it.
-   * @throws IllegalArgumentException if the store returns anything else
+   * @throws IllegalArgumentException if the save returns anything else
    */
-  public List<Long> writeManyAndAwait(List<Counter> counters, Function<List<Long>, ?> store)
+  public List<Long> writeManyAndAwait(List<Counter> counters, Function<List<Long>, ?> save)
       throws ExecutionException, InterruptedException {
-    Objects.requireNonNull(store, NO_CALLBACK);
-    Write.Store<ExecutionException> blocking =
-        seqs -> StoreResult.await(store.apply(seqs), timeoutMs);
+    Objects.requireNonNull(save, NO_CALLBACK);
+    Write.Save<ExecutionException> blocking =
+        seqs -> SaveResult.await(save.apply(seqs), timeoutMs);
     return new Write<>(this, groupOf(counters), blocking).run(seqs -> seqs);
   }
 
@@ -433,7 +434,7 @@ public final class SeqClient implements AutoCloseable {
    * the work's result: {@code client.transaction(template::executeWithoutResult, work)}.
    *
    * <p>Before the commit it awaits running writes, and calls {@code flush()} on the work's argument
-   * if that has one. After any exception of the work, checked ones included, no store starts, and
+   * if that has one. After any exception of the work, checked ones included, no save starts, and
    * the rollback frees the numbers. After a failed COMMIT or ROLLBACK they expire, except with
    * SQLSTATE 40001 or 40P01. Nesting and limits are those of {@link #scope(Work)}.
    *
@@ -456,7 +457,7 @@ public final class SeqClient implements AutoCloseable {
    * too. After an error the reservations expire, but RolledBack cancels them. Prefer {@link
    * #transaction}.
    *
-   * <p>In a scope, a store runs once, and its write throws LateException if it is late. A write
+   * <p>In a scope, a save runs once, and its write throws LateException if it is late. A write
    * beyond 10,000 reservations, nested scopes included, throws IllegalArgumentException.
    *
    * @throws LateCommitException if the transaction committed too late for some records

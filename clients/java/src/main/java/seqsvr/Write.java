@@ -10,36 +10,36 @@ import seqsvr.SeqClient.LateException;
 import seqsvr.SeqClient.RolledBack;
 
 /**
- * One call of write. It reserves, stores and settles, and if repeatable does so until no counter is
+ * One call of write. It reserves, saves and settles, and if repeatable does so until no counter is
  * late.
  */
 final class Write<Failure extends Exception> {
   private static final int ROUNDS_MAX = 5;
   private static final long NEW_WAIT_MAX_MS = 5_000;
   private static final long REPEAT_WAIT_MAX_MS = 600_000;
-  private static final ThreadLocal<Boolean> IS_IN_STORE = ThreadLocal.withInitial(() -> false);
+  private static final ThreadLocal<Boolean> IS_IN_SAVE = ThreadLocal.withInitial(() -> false);
 
-  /** A store that may be interrupted while it waits for a future. */
-  interface Store<Failure extends Exception> {
-    void store(List<Long> seqs) throws Failure, InterruptedException;
+  /** A save that may be interrupted while it waits for a future. */
+  interface Save<Failure extends Exception> {
+    void save(List<Long> seqs) throws Failure, InterruptedException;
   }
 
   private final SeqClient client;
   private final Scope scope;
   private final Attempt.WatchedWrite watched;
   private final List<Counter> counters;
-  private final Store<Failure> store;
+  private final Save<Failure> save;
   private final Map<Counter, Long> seqs = new HashMap<>();
 
-  /** Whether the last store has certainly used up its time, even if the wall clock has jumped. */
+  /** Whether the last save has certainly used up its time, even if the wall clock has jumped. */
   private boolean isTimeOver;
 
-  Write(SeqClient client, List<Counter> counters, Store<Failure> store) {
+  Write(SeqClient client, List<Counter> counters, Save<Failure> save) {
     this.client = client;
     this.scope = Scope.of(client);
     this.watched = new Attempt.WatchedWrite(scope == null ? List.of() : scope.attempts);
     this.counters = counters;
-    this.store = store;
+    this.save = save;
   }
 
   /** {@code resultOf} turns the numbers into what the caller gets, also with a late commit. */
@@ -61,7 +61,7 @@ final class Write<Failure extends Exception> {
           "a write in an after-commit hook or listener needs REQUIRES_NEW around it, because JPA"
               + " would save nothing: if its callback commits by itself, use independent()");
     if (scope != null) scope.admit(counters.size());
-    Reservation first = reserveAndStore(counters, false);
+    Reservation first = reserveAndSave(counters, false);
     List<Counter> late = settle(first);
     if (!late.isEmpty() && !client.isRepeatable)
       throw new LateCommitException(first.numbersOf(late), resultOf.apply(seqsInOrder()));
@@ -69,7 +69,7 @@ final class Write<Failure extends Exception> {
       if (round == ROUNDS_MAX) throw new LateException(late + " was late five times", null);
       client.delays.noteLateRecord(late.getFirst());
       try {
-        late = settle(reserveAndStore(late, true));
+        late = settle(reserveAndSave(late, true));
       } catch (Exception error) {
         if (error instanceof InterruptedException) Thread.currentThread().interrupt();
         // RolledBack would deny the commit of the first round.
@@ -78,13 +78,13 @@ final class Write<Failure extends Exception> {
     }
   }
 
-  private Reservation reserveAndStore(List<Counter> due, boolean isRepeat)
+  private Reservation reserveAndSave(List<Counter> due, boolean isRepeat)
       throws Failure, InterruptedException {
     Deadline deadline = client.deadline();
     Reservation reservation = null;
     isTimeOver = false;
     boolean isInScope = scope != null || Scope.CURRENT.get() != null;
-    boolean isNested = isInScope || IS_IN_STORE.get() || Spring.isInTransaction();
+    boolean isNested = isInScope || IS_IN_SAVE.get() || Spring.isInTransaction();
     try (var permit = client.limiter.request(isRepeat, isNested)) {
       permit.await(
           isRepeat ? Deadline.inMs(REPEAT_WAIT_MAX_MS) : deadline.atMostMs(NEW_WAIT_MAX_MS));
@@ -95,7 +95,7 @@ final class Write<Failure extends Exception> {
         throw new InterruptedException();
       }
       for (int at = 0; at < due.size(); at++) seqs.put(due.get(at), reservation.seqs().get(at));
-      runStore(permit, reservation.lastsMs);
+      runSave(permit, reservation.lastsMs);
       return reservation;
     } catch (Throwable error) {
       if (reservation == null) throw error;
@@ -108,17 +108,17 @@ final class Write<Failure extends Exception> {
     }
   }
 
-  private void runStore(WriteLimiter.Permit permit, long lastsMs)
+  private void runSave(WriteLimiter.Permit permit, long lastsMs)
       throws Failure, InterruptedException {
-    boolean wasInStore = IS_IN_STORE.get();
+    boolean wasInSave = IS_IN_SAVE.get();
     boolean hasThrown = true;
     long startMs = client.clock.now().monotonicMs();
-    IS_IN_STORE.set(true);
+    IS_IN_SAVE.set(true);
     try {
-      store.store(seqsInOrder());
+      save.save(seqsInOrder());
       hasThrown = false;
     } finally {
-      IS_IN_STORE.set(wasInStore);
+      IS_IN_SAVE.set(wasInSave);
       long tookMs = client.clock.now().monotonicMs() - startMs;
       isTimeOver = tookMs >= lastsMs;
       permit.report(tookMs, lastsMs, hasThrown);

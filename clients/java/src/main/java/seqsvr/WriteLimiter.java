@@ -7,7 +7,7 @@ import java.util.Queue;
 import java.util.concurrent.CountDownLatch;
 
 /**
- * Limits how many stores run at once while they come back late. Without a limit, the repeats of
+ * Limits how many saves run at once while they come back late. Without a limit, the repeats of
  * late records keep a slow database overloaded. The algorithm is that of the Node client.
  */
 final class WriteLimiter {
@@ -20,7 +20,7 @@ final class WriteLimiter {
   private final Queue<Permit> repeats = new ArrayDeque<>();
   private final Queue<Permit> fresh = new ArrayDeque<>();
 
-  /** Rises with each late store, and falls with each prompt one. */
+  /** Rises with each late save, and falls with each prompt one. */
   private int lateScore;
 
   /** It is null while there is no limit. */
@@ -45,7 +45,7 @@ final class WriteLimiter {
   }
 
   private synchronized void admit() {
-    // Stores that hang do not keep their permits.
+    // Saves that hang do not keep their permits.
     if (window != null && hasWaiting() && nowMs() - window.admittedAtMs >= window.lastsMs)
       window = new Window(window.lastsMs);
     while (hasWaiting() && (window == null || window.runningCount < window.limit)) {
@@ -89,18 +89,18 @@ final class WriteLimiter {
       }
     }
 
-    /** Reports how long the store ran, and how long it was allowed to. */
-    void report(long storeMs, long lastsMs, boolean hasThrown) {
+    /** Reports how long the save ran, and how long it was allowed to. */
+    void report(long saveMs, long lastsMs, boolean hasThrown) {
       synchronized (WriteLimiter.this) {
         boolean isCurrent = admittedBy == window;
-        if (storeMs >= lastsMs) {
+        if (saveMs >= lastsMs) {
           lateScore = Math.min(LATE_SCORE_MAX, lateScore + 1);
           if (lateScore == LATE_SCORE_MAX && isCurrent) window = new Window(lastsMs);
         } else if (!hasThrown) {
           lateScore = Math.max(0, lateScore - 1);
           if (window == null || !isCurrent) return;
-          window.fastestMs = Math.min(window.fastestMs, storeMs);
-          if (storeMs < window.fastestMs + (lastsMs - window.fastestMs) / 4.0) window.limit++;
+          window.fastestMs = Math.min(window.fastestMs, saveMs);
+          if (saveMs < window.fastestMs + (lastsMs - window.fastestMs) / 4.0) window.limit++;
           if (lateScore == 0 && !hasWaiting()) window = null;
         }
       }

@@ -34,14 +34,14 @@ class CallbacksTest extends ClientFixture {
   private final ForkJoinPool pool = ForkJoinPool.commonPool();
 
   @Test
-  void writeAcceptsAStoreThatStartsOtherWorkWithoutAWarning() throws Exception {
+  void writeAcceptsASaveThatStartsOtherWorkWithoutAWarning() throws Exception {
     client.write(
         A,
         seq -> {
-          if (new Row(stored, seq).insert()) pool.execute(() -> {});
+          if (new Row(saved, seq).insert()) pool.execute(() -> {});
         });
-    client.write(A, seq -> Mono.just(stored.add(seq)));
-    assertEquals(List.of(1L, 2L), stored);
+    client.write(A, seq -> Mono.just(saved.add(seq)));
+    assertEquals(List.of(1L, 2L), saved);
     assertEnded(2, 0);
     assertEquals(List.of(), warnings);
   }
@@ -58,12 +58,12 @@ class CallbacksTest extends ClientFixture {
   }
 
   @Test
-  void writeManyAndAwaitRepeatsALateStore() throws Exception {
+  void writeManyAndAwaitRepeatsALateSave() throws Exception {
     gateway.script("SEQ.SETTLE", array("b"));
     client
         .repeatable()
-        .writeManyAndAwait(List.of(A, B), seqs -> pool.submit(() -> stored.addAll(seqs)));
-    assertEquals(List.of(1L, 2L, 1L, 3L), stored);
+        .writeManyAndAwait(List.of(A, B), seqs -> pool.submit(() -> saved.addAll(seqs)));
+    assertEquals(List.of(1L, 2L, 1L, 3L), saved);
   }
 
   @Test

@@ -27,7 +27,7 @@ abstract class ClientFixture {
   private static final Logger LOGGER = Logger.getLogger(SeqClient.LOG.getName());
 
   final AtomicLong nowMs = new AtomicLong();
-  final List<Long> stored = new CopyOnWriteArrayList<>();
+  final List<Long> saved = new CopyOnWriteArrayList<>();
   final List<String> warnings = new CopyOnWriteArrayList<>();
   FakeGateway gateway;
   RedisClient redis;

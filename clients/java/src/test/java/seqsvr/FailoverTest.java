@@ -133,11 +133,11 @@ class FailoverTest extends ClientFixture {
     standby.publish(2);
     try (var follower = new Follower(client, Runnable::run)) {
       follower.stayMs = 1;
-      follower.add(A, 0, range -> stored.add(range.upTo()), error -> stored.add(-1L));
-      until(() -> stored.equals(List.of(1L)));
+      follower.add(A, 0, range -> saved.add(range.upTo()), error -> saved.add(-1L));
+      until(() -> saved.equals(List.of(1L)));
       gateway.info = STANDBY;
       standby.info = PRIMARY;
-      until(() -> stored.equals(List.of(1L, 2L)));
+      until(() -> saved.equals(List.of(1L, 2L)));
     }
     client.next(A);
     assertEquals(0, count("SEQ.NEXT"));
@@ -149,14 +149,14 @@ class FailoverTest extends ClientFixture {
     standby.publish(2);
     try (var follower = new Follower(client, Runnable::run)) {
       follower.stayMs = 1_000_000;
-      follower.add(A, 0, range -> stored.add(range.upTo()), error -> stored.add(-1L));
-      until(() -> stored.equals(List.of(1L)));
+      follower.add(A, 0, range -> saved.add(range.upTo()), error -> saved.add(-1L));
+      until(() -> saved.equals(List.of(1L)));
       gateway.info = UNREADY + "seqsvr_draining:1\r\n";
       int pingCount = count("PING");
-      until(() -> count("PING") >= pingCount + 3 || stored.size() > 1);
-      assertEquals(List.of(1L), stored);
+      until(() -> count("PING") >= pingCount + 3 || saved.size() > 1);
+      assertEquals(List.of(1L), saved);
       gateway.disconnect();
-      until(() -> stored.equals(List.of(1L, 2L)));
+      until(() -> saved.equals(List.of(1L, 2L)));
     }
     assertEquals(List.of(), warnings.stream().filter(it -> it.contains("the follower")).toList());
   }
@@ -252,7 +252,7 @@ class FailoverTest extends ClientFixture {
     try (var traced = RedisClient.create(resources);
         var own = new SeqClient(traced, new RedisURI(), gateway.address(), standby.address());
         var follower = new Follower(own, Runnable::run)) {
-      follower.add(A, 0, range -> stored.add(range.upTo()), error -> stored.add(-1L));
+      follower.add(A, 0, range -> saved.add(range.upTo()), error -> saved.add(-1L));
       own.next(A);
       until(() -> count("PING") >= 2 && spans.contains("next"));
       assertFalse(spans.contains("info") || spans.contains("ping"), spans::toString);

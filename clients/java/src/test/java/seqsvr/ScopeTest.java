@@ -29,8 +29,8 @@ class ScopeTest extends ClientFixture {
   void writesSettleAfterTheOutermostScope() throws Exception {
     String result =
         client.scope(() -> {
-          client.scope(() -> client.writeMany(List.of(A, B), stored::addAll));
-          client.withTimeout(Duration.ofMinutes(1)).write(A, stored::add);
+          client.scope(() -> client.writeMany(List.of(A, B), saved::addAll));
+          client.withTimeout(Duration.ofMinutes(1)).write(A, saved::add);
           client.reserve(A).settle();
           assertEnded(0, 0);
           nowMs.set(700);
@@ -58,7 +58,7 @@ class ScopeTest extends ClientFixture {
   }
 
   @Test
-  void failedStoreOrScopeExpiresAlthoughItsErrorIsCaught() throws Exception {
+  void failedSaveOrScopeExpiresAlthoughItsErrorIsCaught() throws Exception {
     client.scope(() -> {
       assertThrows(IOException.class, () -> client.write(A, seq -> loseCommit()));
       failInnerScope();
@@ -108,7 +108,7 @@ class ScopeTest extends ClientFixture {
   }
 
   @Test
-  void rolledBackScopeCancelsItsFailedStoreButNotAFailedInnerScope() {
+  void rolledBackScopeCancelsItsFailedSaveButNotAFailedInnerScope() {
     assertThrows(
         RolledBack.class,
         () ->
@@ -134,7 +134,7 @@ class ScopeTest extends ClientFixture {
               task.complete(
                   inThread(() ->
                       scoped.scope(() -> {
-                        scoped.write(A, stored::add);
+                        scoped.write(A, saved::add);
                         return commit.get();
                       })));
               until(() -> commit.getNumberOfDependents() > 0);
@@ -151,11 +151,11 @@ class ScopeTest extends ClientFixture {
   @Test
   void writeThatStartsAfterItsScopeExpiresUnlessItOptsOut() throws Exception {
     SeqClient scoped = client.scope(client::withCurrentScope);
-    scoped.write(A, stored::add);
+    scoped.write(A, saved::add);
     assertEnded(0, 0);
     assertWarned("outlived its scope");
-    scoped.independent().write(A, stored::add);
-    scoped.scope(() -> scoped.write(A, stored::add));
+    scoped.independent().write(A, saved::add);
+    scoped.scope(() -> scoped.write(A, saved::add));
     assertEnded(2, 0);
   }
 
@@ -197,8 +197,8 @@ class ScopeTest extends ClientFixture {
     assertFails(IllegalArgumentException.class, "INVALID_ARGUMENT", client::withCurrentScope);
     client.scope(() -> {
       var scoped = client.withCurrentScope();
-      inThread(() -> scoped.write(A, stored::add)).get();
-      inThread(() -> client.scope(() -> scoped.write(A, stored::add))).get();
+      inThread(() -> scoped.write(A, saved::add)).get();
+      inThread(() -> client.scope(() -> scoped.write(A, saved::add))).get();
       assertEnded(0, 0);
     });
     assertEnded(2, 0);
@@ -208,10 +208,10 @@ class ScopeTest extends ClientFixture {
   void independentWriteOrScopeIgnoresTheScopeAroundIt() throws Exception {
     var independent = client.independent();
     client.scope(() -> {
-      independent.write(A, stored::add);
+      independent.write(A, saved::add);
       independent.scope(() -> {
         write();
-        independent.write(A, stored::add);
+        independent.write(A, saved::add);
         assertEnded(1, 0);
       });
       assertEnded(3, 0);
@@ -219,7 +219,7 @@ class ScopeTest extends ClientFixture {
   }
 
   @Test
-  void lateStoreRunsOnceAndFailsItsWrite() {
+  void lateSaveRunsOnceAndFailsItsWrite() {
     assertThrowsExactly(
         LateException.class,
         () -> client.scope(() -> client.write(A, seq -> nowMs.addAndGet(LASTS_MS))));
@@ -232,9 +232,9 @@ class ScopeTest extends ClientFixture {
     saturateLimiter();
     client.scope(() -> {
       write();
-      client.independent().write(A, stored::add);
+      client.independent().write(A, saved::add);
     });
-    assertEquals(2, stored.size());
+    assertEquals(2, saved.size());
   }
 
   @Test
@@ -245,7 +245,7 @@ class ScopeTest extends ClientFixture {
             LateCommitException.class,
             () ->
                 client.scope(() -> {
-                  client.writeMany(List.of(A, B), stored::addAll);
+                  client.writeMany(List.of(A, B), saved::addAll);
                   return write();
                 }));
     assertEnded(2, 0);
@@ -299,7 +299,7 @@ class ScopeTest extends ClientFixture {
   }
 
   private long write() throws InterruptedException {
-    return client.write(A, stored::add);
+    return client.write(A, saved::add);
   }
 
   private void failInnerScope() {

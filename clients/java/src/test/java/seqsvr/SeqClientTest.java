@@ -90,9 +90,9 @@ class SeqClientTest extends ClientFixture {
     client.next(A);
     gateway.script("SEQ.RESERVE", SILENCE);
     assertFails(
-        RedisException.class, "TIMEOUT", () -> client.withTimeout(SHORT).write(A, stored::add));
+        RedisException.class, "TIMEOUT", () -> client.withTimeout(SHORT).write(A, saved::add));
     until(() -> count("SEQ.CANCEL") == 1);
-    assertEquals(List.of(), stored);
+    assertEquals(List.of(), saved);
   }
 
   @Test
@@ -301,16 +301,16 @@ class SeqClientTest extends ClientFixture {
   }
 
   @Test
-  void lateStoreRunsOnceAndItsErrorHasTheNumbers() {
+  void lateSaveRunsOnceAndItsErrorHasTheNumbers() {
     gateway.script("SEQ.SETTLE", array("b"), array("a"));
     var many =
         assertThrows(
-            LateCommitException.class, () -> client.writeMany(List.of(A, B), stored::addAll));
+            LateCommitException.class, () -> client.writeMany(List.of(A, B), saved::addAll));
     assertEquals(List.of(new Numbered(B, 2)), many.late());
     assertEquals(List.of(1L, 2L), many.result());
-    var one = assertThrows(LateCommitException.class, () -> client.write(A, stored::add));
+    var one = assertThrows(LateCommitException.class, () -> client.write(A, saved::add));
     assertEquals(3L, one.result());
-    assertEquals(List.of(1L, 2L, 3L), stored);
+    assertEquals(List.of(1L, 2L, 3L), saved);
   }
 
   @Test
@@ -320,11 +320,11 @@ class SeqClientTest extends ClientFixture {
     var error =
         assertThrows(
             IllegalArgumentException.class,
-            () -> client.writeMany(List.of(A, key), stored::addAll));
+            () -> client.writeMany(List.of(A, key), saved::addAll));
     assertTrue(error.getMessage().contains("lower case"));
     assertEquals(0, count("SEQ.RESERVE"));
-    client.write(Counter.key(key.name().replace('A', 'a')), stored::add);
-    client.allowCapitalUuids().independent().write(key, stored::add);
+    client.write(Counter.key(key.name().replace('A', 'a')), saved::add);
+    client.allowCapitalUuids().independent().write(key, saved::add);
     assertEquals(3, client.next(key));
   }
 
@@ -337,7 +337,7 @@ class SeqClientTest extends ClientFixture {
               () -> client.advance(key, 1),
               () -> client.stable(key, 0),
               () -> client.reserve(key),
-              () -> client.write(key, stored::add),
+              () -> client.write(key, saved::add),
               () -> client.feed((id, after, limit) -> List.of(), row -> 1).sync(key.name(), 0));
       for (var call : calls) assertFails(IllegalArgumentException.class, "INVALID_ARGUMENT", call);
     }
@@ -346,8 +346,8 @@ class SeqClientTest extends ClientFixture {
   @Test
   void writeManyRenumbersOnlyTheLateCounters() throws Exception {
     gateway.script("SEQ.SETTLE", array("b"));
-    assertEquals(List.of(1L, 3L), client.repeatable().writeMany(List.of(A, B), stored::addAll));
-    assertEquals(List.of(1L, 2L, 1L, 3L), stored);
+    assertEquals(List.of(1L, 3L), client.repeatable().writeMany(List.of(A, B), saved::addAll));
+    assertEquals(List.of(1L, 2L, 1L, 3L), saved);
   }
 
   @Test
@@ -356,7 +356,7 @@ class SeqClientTest extends ClientFixture {
     for (long atMs : List.of(0L, 59_000L, 61_000L)) {
       nowMs.set(atMs);
       gateway.script("SEQ.SETTLE", array("b"));
-      client.repeatable().writeMany(List.of(A, B), stored::addAll);
+      client.repeatable().writeMany(List.of(A, B), saved::addAll);
       counts.add(warnings.size());
     }
     assertEquals(List.of(1, 1, 2), counts);
@@ -367,7 +367,7 @@ class SeqClientTest extends ClientFixture {
   void writeManyRenumbersEverySpellingOfALateCounter() throws Exception {
     gateway.script("SEQ.SETTLE", array("7"));
     var uids = List.of(Counter.uid(7), new Counter(true, "007"), Counter.uid(8));
-    assertEquals(List.of(4L, 5L, 3L), client.repeatable().writeMany(uids, stored::addAll));
+    assertEquals(List.of(4L, 5L, 3L), client.repeatable().writeMany(uids, saved::addAll));
   }
 
   @Test
@@ -380,8 +380,8 @@ class SeqClientTest extends ClientFixture {
     for (String command : List.of("SEQ.NEXT", "SEQ.RESERVE", "SEQ.STABLE"))
       assertTrue(gateway.calls(command).get(0).contains(name), command);
     try (var follower = new Follower(client, Runnable::run)) {
-      follower.add(key, 0, range -> stored.add(range.upTo()), error -> stored.add(-1L));
-      until(() -> stored.contains(1L));
+      follower.add(key, 0, range -> saved.add(range.upTo()), error -> saved.add(-1L));
+      until(() -> saved.contains(1L));
     }
     assertEquals(List.of("early:key:" + name), gateway.calls("SUBSCRIBE").get(0));
   }
@@ -410,10 +410,10 @@ class SeqClientTest extends ClientFixture {
   }
 
   @Test
-  void writeDoesNotStoreUnderAnExpiredReservation() throws Exception {
+  void writeDoesNotSaveUnderAnExpiredReservation() throws Exception {
     gateway.script("SEQ.RESERVE", array("id.0:", "77"));
-    client.write(A, stored::add);
-    assertEquals(List.of(1L), stored);
+    client.write(A, saved::add);
+    assertEquals(List.of(1L), saved);
     assertEquals(List.of(List.of("id.0:")), gateway.calls("SEQ.CANCEL"));
   }
 
@@ -436,7 +436,7 @@ class SeqClientTest extends ClientFixture {
 
   @Test
   void reservationsAreMarkedAsIndependent() throws Exception {
-    client.write(A, stored::add);
+    client.write(A, saved::add);
     assertTrue(gateway.calls("SEQ.RESERVE").get(0).get(1).matches("unordered-[\\w-]{22}"));
   }
 
@@ -456,18 +456,18 @@ class SeqClientTest extends ClientFixture {
     assertFails(
         RedisException.class,
         "RESOURCE_EXHAUSTED",
-        () -> client.withTimeout(SHORT).write(A, stored::add));
+        () -> client.withTimeout(SHORT).write(A, saved::add));
     assertEquals(WriteLimiter.LATE_SCORE_MAX, count("SEQ.RESERVE"));
   }
 
   @Test
-  void writeInsideAStoreDoesNotWaitForAPermit() throws Exception {
+  void writeInsideASaveDoesNotWaitForAPermit() throws Exception {
     client.write(
         A,
         seq -> {
           saturateLimiter();
-          client.write(B, stored::add);
+          client.write(B, saved::add);
         });
-    assertEquals(1, stored.size());
+    assertEquals(1, saved.size());
   }
 }

@@ -95,13 +95,13 @@ class SpringTransactionTest extends ClientFixture {
   void independentWriteSettlesImmediatelyWithoutAPermit() throws Exception {
     saturateLimiter();
     var transaction = begin(PROPAGATION_REQUIRED);
-    client.independent().write(A, stored::add);
+    client.independent().write(A, saved::add);
     assertEquals(WriteLimiter.LATE_SCORE_MAX + 1, count("SEQ.SETTLE"));
     manager.rollback(transaction);
   }
 
   @Test
-  void lateStoreFailsItsWriteAndTheCommit() {
+  void lateSaveFailsItsWriteAndTheCommit() {
     var transaction = begin(PROPAGATION_REQUIRED);
     var error =
         assertThrows(LateException.class, () -> client.write(A, seq -> nowMs.set(LASTS_MS)));
@@ -111,7 +111,7 @@ class SpringTransactionTest extends ClientFixture {
   }
 
   @Test
-  void repeatableLateStoreRunsAgainBeforeWriteReturns() throws Exception {
+  void repeatableLateSaveRunsAgainBeforeWriteReturns() throws Exception {
     var transaction = begin(PROPAGATION_REQUIRED);
     assertEquals(2, client.repeatable().write(A, seq -> nowMs.set(LASTS_MS)));
     gateway.script("SEQ.SETTLE", array("a"));

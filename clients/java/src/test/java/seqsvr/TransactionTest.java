@@ -20,8 +20,8 @@ class TransactionTest extends ClientFixture {
   @Test
   void commitsOnlyWithATenthOfTheTimeLeftAfterTheFlush() throws Exception {
     flushMs = LASTS_MS * 89 / 100;
-    long seq = client.transaction(this::begin, tx -> client.write(A, stored::add));
-    assertEquals(stored.get(0), seq);
+    long seq = client.transaction(this::begin, tx -> client.write(A, saved::add));
+    assertEquals(saved.get(0), seq);
     flushMs = LASTS_MS * 91 / 100;
     assertFails(
         ExpiredException.class, "TIMEOUT", () -> client.transaction(this::begin, this::settle));
@@ -70,7 +70,7 @@ class TransactionTest extends ClientFixture {
   }
 
   private Void fail(Object tx) throws IOException, InterruptedException {
-    client.write(A, stored::add);
+    client.write(A, saved::add);
     throw failure;
   }
 }

@@ -21,14 +21,14 @@ class VisibilityTest extends ClientFixture {
     var checked = client.withVisibilityCheck((counter, seq) -> counter.equals(A));
     for (Executable call :
         List.<Executable>of(
-            () -> checked.write(B, stored::add),
-            () -> checked.independent().withTimeout(Duration.ofMinutes(1)).write(B, stored::add),
-            () -> checked.writeMany(List.of(A, B), stored::addAll),
+            () -> checked.write(B, saved::add),
+            () -> checked.independent().withTimeout(Duration.ofMinutes(1)).write(B, saved::add),
+            () -> checked.writeMany(List.of(A, B), saved::addAll),
             () -> checked.reserve(B).settle(),
             () ->
                 checked.scope(() -> {
-                  checked.write(A, stored::add);
-                  checked.write(B, stored::add);
+                  checked.write(A, saved::add);
+                  checked.write(B, saved::add);
                 }))) {
       String message = assertThrows(IllegalArgumentException.class, call).getMessage();
       assertTrue(
@@ -43,10 +43,10 @@ class VisibilityTest extends ClientFixture {
     var checked =
         client.withVisibilityCheck((counter, seq) -> {
           nowMs.addAndGet(LASTS_MS);
-          return stored.contains(seq) && Thread.currentThread() != writer;
+          return saved.contains(seq) && Thread.currentThread() != writer;
         });
-    checked.write(A, stored::add);
-    checked.scope(() -> stored.add(checked.write(A, seq -> {})));
+    checked.write(A, saved::add);
+    checked.scope(() -> saved.add(checked.write(A, seq -> {})));
     assertEquals(
         List.of("1", "1"), gateway.calls("SEQ.SETTLE").stream().map(it -> it.get(1)).toList());
   }
@@ -57,7 +57,7 @@ class VisibilityTest extends ClientFixture {
         client.withVisibilityCheck((counter, seq) -> {
           throw new IOException();
         });
-    assertFails(RedisException.class, "UNAVAILABLE", () -> failing.write(A, stored::add));
+    assertFails(RedisException.class, "UNAVAILABLE", () -> failing.write(A, saved::add));
     var started = new AtomicInteger();
     var hanging =
         client.withVisibilityCheck((counter, seq) -> {
@@ -65,7 +65,7 @@ class VisibilityTest extends ClientFixture {
           return new CompletableFuture<Boolean>().get();
         });
     var group = LongStream.range(0, 100).mapToObj(Counter::uid).toList();
-    assertFails(RedisException.class, "TIMEOUT", () -> hanging.writeMany(group, stored::addAll));
+    assertFails(RedisException.class, "TIMEOUT", () -> hanging.writeMany(group, saved::addAll));
     assertTrue(started.get() <= Visibility.RUNNING_MAX);
     assertEnded(0, 0);
   }
@@ -73,10 +73,10 @@ class VisibilityTest extends ClientFixture {
   @Test
   void interruptedWriterStillChecksEveryRecordAndSettles() throws Exception {
     var group = LongStream.range(0, 20).mapToObj(Counter::uid).toList();
-    var checked = client.withVisibilityCheck((counter, seq) -> stored.add(seq));
+    var checked = client.withVisibilityCheck((counter, seq) -> saved.add(seq));
     var seqs = checked.writeMany(group, ignored -> Thread.currentThread().interrupt());
     assertTrue(Thread.interrupted());
-    assertTrue(stored.containsAll(seqs));
+    assertTrue(saved.containsAll(seqs));
     assertEnded(1, 0);
   }
 }

@@ -16,7 +16,7 @@ class WriteLimiterTest {
   private final WriteLimiter limiter = new WriteLimiter(() -> new Clock.Time(nowMs, 0));
 
   @Test
-  void limiterStaysOffAfterOccasionalLateStores() {
+  void limiterStaysOffAfterOccasionalLateSaves() {
     for (int at = 0; at < 500; at++)
       finish(limiter.request(false, false), at % 10 == 0 ? LASTS_MS : 1);
     assertEquals(100, admitted(request(100)));
@@ -34,7 +34,7 @@ class WriteLimiterTest {
   }
 
   @Test
-  void limiterRaisesAndThenRemovesItsLimitAfterFastStores() {
+  void limiterRaisesAndThenRemovesItsLimitAfterFastSaves() {
     stall();
     var permits = request(20);
     finish(permits.get(0), 1);
@@ -46,7 +46,7 @@ class WriteLimiterTest {
   }
 
   @Test
-  void limiterReclaimsThePermitsOfHungStores() {
+  void limiterReclaimsThePermitsOfHungSaves() {
     stall();
     request(4);
     nowMs += LASTS_MS;
@@ -82,8 +82,8 @@ class WriteLimiterTest {
     return permits.stream().filter(WriteLimiter.Permit::isAdmitted).count();
   }
 
-  private static void finish(WriteLimiter.Permit permit, long storeMs) {
-    permit.report(storeMs, LASTS_MS, false);
+  private static void finish(WriteLimiter.Permit permit, long saveMs) {
+    permit.report(saveMs, LASTS_MS, false);
     permit.close();
   }
 }

@@ -1,4 +1,4 @@
-"""What a write does with the futures that its store returns."""
+"""What a write does with the futures that its save returns."""
 
 import asyncio
 import inspect
@@ -40,13 +40,13 @@ class Endless(ResponseFuture):
 
 @pytest.fixture(params=["blocking", "asyncio"])
 def write(request, gateway, client):
-    async def write_async(store, **options):
+    async def write_async(save, **options):
         async with seqsvr.asyncio.Client(redis.asyncio.Redis(**gateway.address)) as client:
-            return await asyncio.wait_for(client.write("a", store, **options), LIMIT_S)
+            return await asyncio.wait_for(client.write("a", save, **options), LIMIT_S)
 
     if request.param == "blocking":
-        return lambda store, **options: client.write("a", store, **options)
-    return lambda store, **options: asyncio.run(write_async(store, **options))
+        return lambda save, **options: client.write("a", save, **options)
+    return lambda save, **options: asyncio.run(write_async(save, **options))
 
 
 @pytest.mark.parametrize(
@@ -76,7 +76,7 @@ def test_write_waits_for_a_future_at_either_end_of_a_large_collection(write, at)
     assert future.has_ended
 
 
-def test_write_does_not_walk_a_large_table_that_its_store_returns(write):
+def test_write_does_not_walk_a_large_table_that_its_save_returns(write):
     visited = []
 
     class Table(deque):
@@ -112,14 +112,14 @@ def test_write_searches_all_of_a_large_dict_with_work_at_one_end(write, wrap, at
 
 
 async def test_write_awaits_a_large_dict_of_coroutines(gateway):
-    stored = []
+    saved = []
 
     async def insert(at):
-        stored.append(at)
+        saved.append(at)
 
     async with seqsvr.asyncio.Client(redis.asyncio.Redis(**gateway.address)) as client:
         await client.write("a", lambda seq: {at: insert(at) for at in range(5_000)})
-    assert stored == list(range(5_000))
+    assert saved == list(range(5_000))
 
 
 def test_write_waits_for_all_futures_and_then_raises_the_first_failure(gateway, write):
@@ -170,13 +170,13 @@ async def test_the_loop_runs_while_a_write_waits_for_cassandra(gateway):
 
 
 async def test_a_failure_lets_running_tasks_finish_but_starts_no_coroutine(gateway):
-    stored, coroutines = [], []
+    saved, coroutines = [], []
 
     async def insert(name):
         await asyncio.sleep(0)
-        stored.append(name)
+        saved.append(name)
 
-    def store(seq):
+    def save(seq):
         failed, cancelled = asyncio.Future(), asyncio.Future()
         failed.set_exception(OSError("refused"))
         cancelled.cancel()
@@ -185,6 +185,6 @@ async def test_a_failure_lets_running_tasks_finish_but_starts_no_coroutine(gatew
 
     async with seqsvr.asyncio.Client(redis.asyncio.Redis(**gateway.address)) as client:
         with pytest.raises(OSError, match="refused"):
-            await client.write("a", store)
-    assert stored == ["task"]
+            await client.write("a", save)
+    assert saved == ["task"]
     assert inspect.getcoroutinestate(coroutines[0]) == inspect.CORO_CLOSED

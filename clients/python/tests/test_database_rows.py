@@ -1,11 +1,11 @@
-"""What a feed does with the futures and numbers of other stores' drivers."""
+"""What a feed does with the futures and numbers of other databases' drivers."""
 
 import threading
 from decimal import Decimal
 
 import pytest
 import redis.asyncio
-from test_store_results import ResponseFuture
+from test_save_results import ResponseFuture
 
 import seqsvr.asyncio
 

@@ -21,8 +21,8 @@ import org.reactivestreams.Publisher;
 import reactor.core.publisher.Flux;
 import seqsvr.SeqClient.RolledBack;
 
-/** Waits for the work that a store has returned. A timeout or an interrupt leaves it running. */
-final class StoreResult {
+/** Waits for the work that a save has returned. A timeout or an interrupt leaves it running. */
+final class SaveResult {
   private static final int NESTING_MAX = 3;
 
   /** A future may yield a whole table, so the search ends after this many other items in a row. */
@@ -37,12 +37,12 @@ final class StoreResult {
   private int plainCount;
 
   static void await(Object result, long limitMs) throws ExecutionException, InterruptedException {
-    var work = new StoreResult();
+    var work = new SaveResult();
     work.collect(result, 0, false);
     try {
       work.awaitAll(Deadline.inMs(limitMs));
     } catch (TimeoutException error) {
-      throw new Errors.Failed("TIMEOUT", "the store's future exceeded " + limitMs + " ms", error);
+      throw new Errors.Failed("TIMEOUT", "the save's future exceeded " + limitMs + " ms", error);
     }
   }
 
@@ -56,7 +56,7 @@ final class StoreResult {
     else if (items != null) for (Object item : items.toArray()) collect(item, depth + 1, false);
     else if (!isValue) {
       String got = part == null ? null : part.getClass().getName();
-      failures.add(Errors.invalid("the store must return futures or publishers, got " + got));
+      failures.add(Errors.invalid("the save must return futures or publishers, got " + got));
     }
   }
 
@@ -67,7 +67,7 @@ final class StoreResult {
         collect(item, depth, true);
       }
     } catch (ConcurrentModificationException error) {
-      SeqClient.LOG.log(DEBUG, "a store's future yielded a table that other writers change", error);
+      SeqClient.LOG.log(DEBUG, "a save's future yielded a table that other writers change", error);
     }
   }
 
