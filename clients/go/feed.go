@@ -111,11 +111,14 @@ func NewFeed[ID FeedID, Row any](client *Client, options FeedOptions[ID, Row]) (
 	return f, nil
 }
 
-// Sync returns the next page for a device that polls, without a query if the counter has not moved. It waits up to wait
-// for news, but rows behind a slow writer end the wait only after a second. A page that has More but brings the device
-// no further also takes a second. Sync returns a callback's own error, TIMEOUT if a shared read has overrun, or
+// Sync returns the next page for a device that polls, without a query if the counter has not moved. It waits 0 to 10
+// minutes for news, but rows behind a slow writer end the wait only after a second. A page that has More but brings the
+// device no further also takes a second. Sync returns a callback's own error, TIMEOUT if a shared read has overrun, or
 // RESOURCE_EXHAUSTED if a callback could not start in time or too many have never returned.
 func (f *Feed[ID, Row]) Sync(ctx context.Context, id ID, cursor any, wait time.Duration) (Page[Row], error) {
+	if err := checkWait(wait); err != nil {
+		return Page[Row]{}, err
+	}
 	d, err := f.newDeviceReader(ctx, id, cursor)
 	if err != nil {
 		return Page[Row]{}, err

@@ -175,7 +175,7 @@ func TestPositionOfAcceptsCursorsAndUnchangedResumes(t *testing.T) {
 		equal(t, []any{got, err}, []any{want, nil})
 	}
 	for _, given := range []any{
-		7.0, "-1", "r", "r7.", "r7.1", "r7.1-0", "r7\n", "r7.0-10001", "r7" + strings.Repeat(".1-1", 201),
+		7.0, "-1", "0" + highest, "r", "r7.", "r7.1", "r7.1-0", "r7\n", "r7.0-10001", "r7" + strings.Repeat(".1-1", 201),
 		"r9223372036854775808", "r" + highest + ".0-1", "r0." + highest + "-1", "r0.9999999999999999999-1",
 	} {
 		err := errorOf(seqsvr.PositionOf(given))

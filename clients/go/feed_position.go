@@ -15,6 +15,8 @@ const (
 	sentRowsMax = 10_000
 	// resumeRangesMax keeps a resume at about 1 kB. The rows of later ranges are sent again.
 	resumeRangesMax = 200
+	// digitsMax is the length of 2^63-1.
+	digitsMax = 19
 )
 
 // resumeText is "r" and the cursor. Each range adds the count of the numbers skipped before it, and its own count.
@@ -90,8 +92,8 @@ func resumeOf(cursor int64, early []int64) string {
 	return string(text)
 }
 
-// parseNumber accepts the decimal digits of a number from 0 to 2^63-1.
+// parseNumber accepts up to digitsMax decimal digits of a number from 0 to 2^63-1.
 func parseNumber(text string) (number int64, isValid bool) {
 	parsed, err := strconv.ParseUint(text, 10, 63)
-	return int64(parsed), err == nil
+	return int64(parsed), err == nil && len(text) <= digitsMax
 }

@@ -50,6 +50,19 @@ func TestAFeedAcceptsIntegersAndBytes(t *testing.T) {
 	})
 }
 
+func TestAWaitMustBeBetweenZeroAndTenMinutes(t *testing.T) {
+	const longest, refused = 10 * time.Minute, "INVALID_ARGUMENT"
+	for wait, want := range map[time.Duration]string{-1: refused, 0: "", longest: "", longest + 1: refused} {
+		test(t, func(t *testing.T, g *gateway) {
+			feed, _ := countingFeed(t, g)
+			syncErr := errorOf(feed.Sync(t.Context(), "ada", 0, wait))
+			stableErr := errorOf(g.client.WaitStable(t.Context(), inbox, 0, wait))
+			equal(t, []any{wait, seqsvr.Code(syncErr), seqsvr.Code(stableErr)}, []any{wait, want, want})
+			equal(t, seqsvr.Argument(syncErr), "")
+		})
+	}
+}
+
 func TestAFeedOfIntegersNeedsACounter(t *testing.T) {
 	test(t, func(t *testing.T, g *gateway) {
 		options := feedOptions[int](g, nil)

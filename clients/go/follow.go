@@ -68,6 +68,9 @@ func (c *Client) follow(
 	if err := counter.check(); err != nil {
 		return err
 	}
+	if cursor < 0 {
+		return invalid("a cursor must be at least 0, got %d", cursor)
+	}
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	defer context.AfterFunc(c.follower.ctx, func() { end(ErrClosed) })()

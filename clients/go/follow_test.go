@@ -229,3 +229,10 @@ func TestDevicesFollowOneCounterWithTheirOwnCursorsAndLeaveSeparately(t *testing
 		equal(t, g.sent("UNSUBSCRIBE"), nil)
 	})
 }
+
+func TestFollowRejectsANegativeCursor(t *testing.T) {
+	test(t, func(t *testing.T, g *gateway) {
+		err := g.client.Follow(within(t, time.Second), inbox, -1, func(seqsvr.Range) error { return nil })
+		equal(t, seqsvr.Code(err), "INVALID_ARGUMENT")
+	})
+}

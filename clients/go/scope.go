@@ -80,7 +80,7 @@ type scope struct {
 
 // scopedWrite is cancelled if it is rolled back, and settled if it is saved. Otherwise it expires.
 type scopedWrite struct {
-	reservation            *Reservation
+	reservation           *Reservation
 	isSaved, isRolledBack bool
 	// late is nil until the settle has ended.
 	late atomic.Pointer[[]Counter]

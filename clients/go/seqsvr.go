@@ -18,6 +18,8 @@ import (
 const (
 	keyBytesMax = 512
 	uuidShape   = "xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx"
+	// waitMax limits how long one call waits for news.
+	waitMax = 10 * time.Minute
 )
 
 // Counter names a sequence. Key("42") and UID(42) are different counters.
@@ -186,11 +188,14 @@ func parseStableRow(reply any, after int64) (upTo int64, err error) {
 	return after, unexpectedReply("SEQ.STABLE", reply)
 }
 
-// WaitStable is Stable for a long poll: if there is no news, it waits up to wait for some, and then returns after.
+// WaitStable is Stable for a long poll: if there is no news, it waits 0 to 10 minutes for some, and then returns after.
 // It holds no connection of the pool while it waits, so long polls cannot starve writers.
 func (c *Client) WaitStable(ctx context.Context, counter Counter, after int64, wait time.Duration) (int64, error) {
+	if err := checkWait(wait); err != nil {
+		return after, err
+	}
 	upTo, err := c.Stable(ctx, counter, after)
-	if err != nil || upTo > after || wait <= 0 {
+	if err != nil || upTo > after || wait == 0 {
 		return upTo, err
 	}
 	errDone := errors.New("the wait is over")
@@ -206,4 +211,11 @@ func (c *Client) WaitStable(ctx context.Context, counter Counter, after int64, w
 		return after, err
 	}
 	return upTo, nil
+}
+
+func checkWait(wait time.Duration) error {
+	if wait < 0 || wait > waitMax {
+		return invalid("wait must be 0 to %v, got %v", waitMax, wait)
+	}
+	return nil
 }
