@@ -159,6 +159,13 @@ def test_first_examples(capsys):
     assert capsys.readouterr().out == "['hello', 'again']\n"
 
 
+def test_first_example_shows_no_row_of_another_inbox():
+    page = run_sections("seqsvr for Python")
+    other = new_id()
+    page.client.advance(other, page.client.next("inbox/ada"))
+    assert page.feed.sync(other, None).rows == []
+
+
 def test_first_example_prints_both_records_when_run_again(capsys):
     for _ in range(RERUN_COUNT):
         run_sections("seqsvr for Python")
