@@ -1,5 +1,7 @@
 """Takes numbers, writes records and follows counters through seqsvr's Redis port."""
 
+import pkgutil as _pkgutil
+
 from . import asyncio as asyncio
 from ._client import Client, Reservation, Scope, Transaction
 from ._errors import (
@@ -19,6 +21,9 @@ from ._feed.results import IdFailure, IdPage, SyncManyResult
 from ._follower import Follower, Reader
 from ._subscriptions import Range
 from ._transport.commands import Counter
+
+# The code that protoc generates for the gRPC API is the package seqsvr.v1, in another folder.
+__path__ = _pkgutil.extend_path(__path__, __name__)
 
 __all__ = [
     "Client",
