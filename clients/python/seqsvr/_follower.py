@@ -13,6 +13,7 @@ from typing import Self
 from . import _django
 from ._callbacks import check_callback, finish, resolve_blocking
 from ._client import Client
+from ._context import start_thread
 from ._errors import ArgumentError, ClosedError, SeqError, UsageError, log
 from ._subscriptions import Range, Subscriber, Subscriptions
 from ._transport.blocking_io import run
@@ -40,6 +41,7 @@ class Follower:
     """Follows any number of counters on one connection of its own, through any outage.
 
     `read` and `on_error` run on up to `workers` threads, one call at a time for each reader.
+    They do not run in the context of the caller that has added the reader.
     A follower may be made before a fork. Each reader runs in the process that added it.
     """
 
@@ -156,9 +158,7 @@ class _ReaderPool:
                 log.warning("the follower continues on %d threads: %s", len(self._threads), error)
 
     def _start_thread(self) -> None:
-        thread = threading.Thread(target=self._work, name="seqsvr-reader", daemon=True)
-        thread.start()
-        self._threads.append(thread)
+        self._threads.append(start_thread("seqsvr-reader", self._work))
 
     def _work(self) -> None:
         while reader := self._queue.get():
@@ -218,7 +218,7 @@ def _end_inherited_readers() -> None:
             _report(reader, ClosedError(text))
 
     if readers:
-        threading.Thread(target=report_all, name="seqsvr-reader", daemon=True).start()
+        start_thread("seqsvr-reader", report_all)
 
 
 def _finish_running_reads() -> None:

@@ -9,6 +9,7 @@ from . import _django
 from ._attempt import Attempt, WatchedWrite
 from ._callbacks import value_of
 from ._commit import end_after_django, end_all
+from ._context import drop_inherited, is_inherited_by_task, task_variable
 from ._errors import RolledBack, TryAgainError, UsageError, log
 from ._ticket import Ticket
 from ._transport.commands import Commands
@@ -16,7 +17,7 @@ from ._transport.commands import Commands
 RESERVATIONS_MAX = 10_000
 """Counts each counter of each write, including those of nested scopes."""
 
-current_scope: ContextVar[BaseScope | None] = ContextVar("seqsvr_scope", default=None)
+current_scope: ContextVar[BaseScope | None] = task_variable("seqsvr_scope")
 
 
 class BaseScope:
@@ -42,7 +43,7 @@ class BaseScope:
 
     def _enter(self) -> None:
         self._check_unused()
-        self._previous = current_scope.get()
+        self._previous = _callers_scope()
         outer = None if self._is_independent else self._previous
         around = [it for it in outer._chain if it._is_open] if outer else []
         self._chain, self._is_open = [self, *around], True
@@ -144,10 +145,18 @@ class BaseScope:
 
 def scope_of(scope: BaseScope | None, *, independent: bool) -> BaseScope | None:
     """Returns the scope that a write with these options belongs to."""
+    callers = _callers_scope()
     if scope is None:
-        return None if independent else current_scope.get()
+        return None if independent else callers
     if not isinstance(scope, BaseScope) or not scope._chain:
         raise UsageError(f"scope must be an entered transaction or scope, got {scope!r}")
     if independent:
         raise UsageError("a write must not have both scope and independent")
     return scope
+
+
+def _callers_scope() -> BaseScope | None:
+    """A pool's thread outlives the scope in which it was started, and may run event loops later."""
+    drop_inherited()
+    scope = current_scope.get()
+    return None if scope and not scope._is_open and is_inherited_by_task(current_scope) else scope

@@ -1,6 +1,5 @@
 """Asks the application whether other connections can see its records, before they are settled."""
 
-import contextvars
 import functools
 import threading
 import time
@@ -81,7 +80,7 @@ class VisibilityCheck:
         try:
             await self._queue.get().run(poll, wait)
             # Frameworks find the writer's connection through its thread or its context.
-            contextvars.Context().run(self.io.spawn, self._ask(answers))
+            self.io.spawn(self._ask(answers))
         except BaseException:
             self._running.get().discard(id(answers))
             raise

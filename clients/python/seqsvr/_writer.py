@@ -9,6 +9,7 @@ from . import _django
 from ._attempt import WatchedWrite
 from ._callbacks import finish
 from ._commit import end_after_django, late_commit_error
+from ._context import task_variable
 from ._errors import (
     AbortedError,
     ArgumentError,
@@ -36,7 +37,7 @@ class _Save:
     is_running: bool = True
 
 
-_current_save: ContextVar[_Save | None] = ContextVar("seqsvr_save", default=None)
+_current_save: ContextVar[_Save | None] = task_variable("seqsvr_save")
 
 
 class Write:

@@ -7,6 +7,7 @@ from contextvars import Context, copy_context
 from typing import Any, Self, cast
 
 from .._callbacks import check_callback, finish, resolve_blocking
+from .._context import drop_inherited
 from .._errors import SeqError, log
 from .._transport.blocking_io import run
 from .batch_poll import BatchPoll, Cursors
@@ -46,7 +47,7 @@ class Feed:
         could not start within the feed's `timeout_s` or too many have never returned, and TIMEOUT
         if `raise_marks` or a shared read ran longer.
         """
-        return run(Poll(self._table, id, cursor, copy_context()).run(wait_s))
+        return run(Poll(self._table, id, cursor, _callers_context()).run(wait_s))
 
     def sync_many(self, cursors: Cursors) -> SyncManyResult:
         """Does `sync` without a wait for up to 10,000 ids, given as a mapping or as pairs.
@@ -57,7 +58,7 @@ class Feed:
         Ids fail individually. The whole call raises INVALID_ARGUMENT for too many ids or inside a
         transaction, CLOSED, or the error of `Client.stable` if that would fail for every id.
         """
-        return run(BatchPoll(self._table, copy_context()).run(cursors))
+        return run(BatchPoll(self._table, _callers_context()).run(cursors))
 
     def follow(
         self,
@@ -78,7 +79,7 @@ class Feed:
         """
         check_callback("deliver", deliver)
         check_callback("on_error", on_error)
-        context = copy_context()
+        context = _callers_context()
         try:
             terms = self._table, id, cursor, context
             is_shared = self._table.shared
@@ -120,6 +121,11 @@ class Follow:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+
+def _callers_context() -> Context:
+    drop_inherited()
+    return copy_context()
 
 
 async def _deliver_pages(

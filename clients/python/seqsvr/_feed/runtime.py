@@ -10,6 +10,7 @@ from types import TracebackType
 from typing import Any, cast
 
 from .. import _django
+from .._context import start_task
 from .._errors import AbortedError, DeadlineError
 from .._subscriptions import Subscriptions
 from .._transport.blocking_io import run
@@ -81,7 +82,7 @@ class LoopRuntime(Runtime):
         return self.closed.is_set or self._loop.is_closed()
 
     def spawn(self, work: Work[None]) -> None:
-        Context().run(self._start_task, work)
+        self._start_task(work, Context())
 
     def start(self, job: Job[object], *, owns_connection: bool) -> Future:
         async def work() -> object:
@@ -93,9 +94,9 @@ class LoopRuntime(Runtime):
 
         return self._start_task(work())
 
-    def _start_task(self, work: Work[object]) -> Future:
+    def _start_task(self, work: Work[object], context: Context | None = None) -> Future:
         """A loop holds tasks weakly, and a read that is collected would never free its slot."""
-        task = asyncio.create_task(work)
+        task = start_task(work, context)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task

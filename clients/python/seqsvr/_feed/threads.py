@@ -17,10 +17,10 @@ import types
 from collections import deque
 from collections.abc import Callable, Generator
 from concurrent.futures import Future
-from contextvars import Context
 from typing import Any
 
 from .. import _django
+from .._context import start_thread
 from .._errors import log
 from .._transport.io import Work
 from .._waiting import Latch, add_waker, remove_waker
@@ -215,7 +215,4 @@ def call_on_new_thread(call: Callable[[], object]) -> object:
 
 def _start_thread(run: Callable[[int], None]) -> threading.Thread:
     """Passes the process id, because the threads of gevent survive a fork and must then stop."""
-    args = [run, os.getpid()]
-    thread = threading.Thread(target=Context().run, args=args, name="seqsvr-feed", daemon=True)
-    thread.start()
-    return thread
+    return start_thread("seqsvr-feed", run, os.getpid())

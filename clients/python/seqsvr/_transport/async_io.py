@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import contextvars
 import copy
 import functools
 import inspect
@@ -12,12 +11,14 @@ import threading
 import time
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator
+from contextvars import Context
 from typing import Any, cast
 from weakref import WeakKeyDictionary
 
 import redis
 
 from .._callbacks import resolve_async
+from .._context import start_task, start_thread
 from .._errors import SeqError, expecting_seqsvr, or_valkey
 from .._waiting import Latch, add_waker, remove_waker
 from .connections import CONNECTIONS_MAX, QUEUE_SHARE, Call, Connections
@@ -81,7 +82,7 @@ class AsyncIo:
         if not state.loop.is_closed() and (taken := state.queue.take()):
             lane, commands = taken
             # A pipeline belongs to no caller, so none of them can cancel it or lend it a trace.
-            task = contextvars.Context().run(self.spawn, self._send_pipeline(state, commands))
+            task = self.spawn(self._send_pipeline(state, commands))
             task.add_done_callback(functools.partial(self._end_pipeline, state, lane, commands))
 
     async def _send_pipeline(self, state: _LoopState, commands: list[Waiting]) -> None:
@@ -128,7 +129,7 @@ class AsyncIo:
         return Call(self, self._pool, await self._state(), time.monotonic() + limit_s)
 
     def start_handshake(self, work: Work[None]) -> None:
-        self._handshakes.add(task := asyncio.create_task(work))
+        self._handshakes.add(task := start_task(work, Context()))
         task.add_done_callback(self._handshakes.discard)
 
     async def connect(self, pool: Pool, end: float, *, is_link: bool) -> Connection:
@@ -213,17 +214,19 @@ class AsyncIo:
         return await _within(limit_s, resolve_async(result, limit_s))
 
     def spawn[T](self, work: Work[T]) -> asyncio.Task[T]:
-        task = asyncio.create_task(work)
+        return self._keep(start_task(work, Context()))
+
+    def _keep[T](self, task: asyncio.Task[T]) -> asyncio.Task[T]:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task
 
     def spawn_detached(self, work: Work[None]) -> None:
         loop = _shared_loop.get().start()
-        loop.call_soon_threadsafe(self.spawn, work, context=contextvars.Context())
+        loop.call_soon_threadsafe(self.spawn, work)
 
     async def shield[T](self, work: Work[T]) -> T:
-        return await asyncio.shield(self.spawn(work))
+        return await asyncio.shield(self._keep(start_task(work)))
 
     async def in_django_thread[T](self, call: Callable[[], T]) -> T:
         # Under async_to_sync, the ORM runs in the calling thread, and inside its transaction.
@@ -257,7 +260,7 @@ class _SharedLoop:
             if not self.loop and not (gevent and gevent.is_module_patched("threading")):
                 loop = asyncio.new_event_loop()
                 try:
-                    threading.Thread(target=loop.run_forever, name="seqsvr", daemon=True).start()
+                    start_thread("seqsvr", loop.run_forever)
                     self.loop = loop
                 except RuntimeError:  # Python starts no thread while it exits.
                     loop.close()
@@ -347,7 +350,7 @@ class _AsyncLink:
     async def receive(self, limit_s: float) -> Reply:
         # The read outlives this call, because cancelling it could lose a part of a message.
         if self._reading is None:
-            self._reading = asyncio.create_task(self._connection.read_response())
+            self._reading = start_task(self._connection.read_response())
             self._reading.add_done_callback(lambda _: self.interrupt())
         timer = asyncio.get_running_loop().call_later(limit_s, self.interrupt)
         await self._woken.wait()
@@ -381,7 +384,7 @@ async def _within[T](limit_s: float, work: Work[T], target: Target | None = None
 
     asyncio.timeout would discard a reply that arrived while the application blocked the loop.
     """
-    task = asyncio.create_task(work)
+    task = start_task(work)
     try:
         for wait_s in waits_until(time.monotonic() + limit_s, target):
             await asyncio.wait([task], timeout=wait_s)

@@ -14,6 +14,7 @@ from weakref import WeakKeyDictionary, proxy
 import redis
 
 from .._callbacks import resolve_blocking
+from .._context import start_thread
 from .._errors import UsageError, expecting_seqsvr, or_valkey
 from .._waiting import Latch, add_waker, remove_waker
 from .connections import CONNECTIONS_MAX, Call, Connections
@@ -108,7 +109,7 @@ class BlockingIo:
 
     def start_handshake(self, work: Work[None]) -> None:
         try:
-            threading.Thread(target=run, args=[work], name="seqsvr-connect", daemon=True).start()
+            start_thread("seqsvr-connect", run, work)
         except RuntimeError:  # Python starts no thread while it exits.
             run(work)
 
@@ -164,7 +165,7 @@ class BlockingIo:
 
     def spawn(self, work: Work[None]) -> None:
         try:
-            threading.Thread(target=run, args=[work], name="seqsvr", daemon=True).start()
+            start_thread("seqsvr", run, work)
         except RuntimeError:
             work.close()
             raise

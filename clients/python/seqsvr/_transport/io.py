@@ -88,10 +88,10 @@ class Io(Transport, Protocol):
         """Returns the value of a function that may block, from within spawned work."""
 
     def spawn(self, work: Work[None]) -> object:
-        """Starts work in the background. Raises RuntimeError if no thread can be started."""
+        """Starts work in an empty context. Raises RuntimeError if no thread can be started."""
 
     def spawn_detached(self, work: Work[None]) -> None:
-        """Does `spawn`, outside the caller's event loop and trace."""
+        """Does `spawn`, outside the caller's event loop."""
 
     async def shield[T](self, work: Work[T]) -> T:
         """Runs work that continues even if the caller is cancelled."""
