@@ -122,9 +122,7 @@ async def test_request_that_anyio_cancels_rolls_back_and_frees_its_numbers(
     async with async_client:
         with anyio.CancelScope() as request:
             async with async_client.transaction(begin()):
-                await async_client.write(
-                    "a", lambda seq: [insert_into(db)(seq), cancel_at("save")]
-                )
+                await async_client.write("a", lambda seq: [insert_into(db)(seq), cancel_at("save")])
                 await cancel_at("block")
                 request.cancel()
     assert (request.cancelled_caught, rows_of(db), gateway.ended()) == (True, [], {1: "cancelled"})
