@@ -10,9 +10,10 @@ import seqsvr.Gaps.Gap;
 import seqsvr.Stability.Recent;
 
 /**
- * Checks and collects the rows for one page. A database may cut its answers by size, so a short result
- * is the end only if it is empty, or ends at {@code safe} or at {@code latest}. A further read adds
- * no row that is recent or above {@code safe}, because that may be an edit of a collected one.
+ * Checks and collects the rows for one page. A database may cut its answers by size, so a short
+ * result is the end only if it is empty, or ends at {@code safe} or at {@code latest}. A further
+ * read adds no row that is recent or above {@code safe}, because that may be an edit of a collected
+ * one.
  */
 final class Scan<Row> {
   /** The rows of one read and their numbers. Several devices may share it. */

@@ -424,8 +424,7 @@ public final class SeqClient implements AutoCloseable {
   public List<Long> writeManyAndAwait(List<Counter> counters, Function<List<Long>, ?> save)
       throws ExecutionException, InterruptedException {
     Objects.requireNonNull(save, NO_CALLBACK);
-    Write.Save<ExecutionException> blocking =
-        seqs -> SaveResult.await(save.apply(seqs), timeoutMs);
+    Write.Save<ExecutionException> blocking = seqs -> SaveResult.await(save.apply(seqs), timeoutMs);
     return new Write<>(this, groupOf(counters), blocking).run(seqs -> seqs);
   }
 

@@ -19,8 +19,8 @@ import seqsvr.SeqClient.Numbered;
  * Settles the reservations of one Spring transaction after its commit. This class is loaded only if
  * Spring is present.
  *
- * <p>A rollback alone NEVER cancels: a save may have committed elsewhere, and Spring also reports
- * a rollback after a commit whose outcome is unknown.
+ * <p>A rollback alone NEVER cancels: a save may have committed elsewhere, and Spring also reports a
+ * rollback after a commit whose outcome is unknown.
  */
 final class SpringTransaction implements TransactionSynchronization {
   private static final String UNOBSERVED =

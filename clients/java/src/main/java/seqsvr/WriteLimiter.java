@@ -7,8 +7,8 @@ import java.util.Queue;
 import java.util.concurrent.CountDownLatch;
 
 /**
- * Limits how many saves run at once while they come back late. Without a limit, the repeats of
- * late records keep a slow database overloaded. The algorithm is that of the Node client.
+ * Limits how many saves run at once while they come back late. Without a limit, the repeats of late
+ * records keep a slow database overloaded. The algorithm is that of the Node client.
  */
 final class WriteLimiter {
   static final int LATE_SCORE_MAX = 8;

@@ -319,8 +319,7 @@ class SeqClientTest extends ClientFixture {
     assertFails(IllegalArgumentException.class, "INVALID_ARGUMENT", () -> client.reserve(key));
     var error =
         assertThrows(
-            IllegalArgumentException.class,
-            () -> client.writeMany(List.of(A, key), saved::addAll));
+            IllegalArgumentException.class, () -> client.writeMany(List.of(A, key), saved::addAll));
     assertTrue(error.getMessage().contains("lower case"));
     assertEquals(0, count("SEQ.RESERVE"));
     client.write(Counter.key(key.name().replace('A', 'a')), saved::add);
