@@ -28,7 +28,8 @@ import { SelfFence, OwnershipConfirmer } from './lease/ownership-check.ts';
 import { type ProbeAddress, Prober, type ReachedAddresses } from './lease/prober.ts';
 import { ServingGuard } from './lease/serving-guard.ts';
 import { TableWatch } from './lease/table-watch.ts';
-import { type StabilityLimits, StabilityTracker } from './readers/stability.ts';
+import type { StabilityLimits } from './readers/limits.ts';
+import { StabilityTracker } from './readers/stability.ts';
 import { type CheckName, isSuperseded, register, type StorePort } from './registration.ts';
 import { RoutingState } from './routing-state.ts';
 

@@ -35,7 +35,7 @@ import { KnownStoresFile } from './known-stores.ts';
 import type { ReachedAddresses } from './lease/prober.ts';
 import { requireNoNamesake } from './namesake.ts';
 import { AllocNode } from './node.ts';
-import type { StabilityLimits } from './readers/stability.ts';
+import type { StabilityLimits } from './readers/limits.ts';
 
 export interface AllocServerOptions extends StartObstacle {
   /** The name of this AllocSvr: 1 to 63 of [A-Za-z0-9._-], unique within the set. */

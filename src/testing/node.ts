@@ -1,7 +1,8 @@
 import type { WatchedNode } from '../alloc/api/watchers.ts';
 import { SectionAllocator } from '../alloc/counters/section-allocator.ts';
 import { Executor } from '../alloc/executor.ts';
-import { addressOf, StabilityTracker } from '../alloc/readers/stability.ts';
+import { addressOf } from '../alloc/readers/reservation-name.ts';
+import { StabilityTracker } from '../alloc/readers/stability.ts';
 import type { CounterLocation } from '../alloc/types.ts';
 import { assert } from '../base/assert.ts';
 import type { Clock, Instant } from '../base/clock.ts';

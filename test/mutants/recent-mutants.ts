@@ -7,7 +7,7 @@ const RULE = 'a cursor passes a recent number only with its row';
 export const RECENT_MUTANTS: readonly Mutant[] = [
   mutant('reserved-number-is-not-recent', {
     rule: RULE,
-    file: 'alloc/readers/stability.ts',
+    file: 'alloc/readers/reservations.ts',
     from: 'this.#recent.noteReserved(section, claim.slot, seq, now);',
     to: '',
     test: [OWNER_TEST, 'never reports a number as stable while its write can still commit'],

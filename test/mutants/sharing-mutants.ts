@@ -4,14 +4,14 @@ import { type Mutant, mutant } from './mutant.ts';
 export const SHARING_MUTANTS: readonly Mutant[] = [
   mutant('cancel-teaches-a-number', {
     rule: 'an owner never answers with a number that it took unchecked from a request',
-    file: 'alloc/readers/stability.ts',
+    file: 'alloc/readers/reservations.ts',
     from: "{ seq: 0n, outcome: 'late' }",
     to: "{ seq, outcome: 'late' }",
     test: ['alloc/readers/stability.test.ts', 'ignores the seq of a cancel with an unknown id'],
   }),
   mutant('settle-echoes-a-number', {
     rule: 'an owner never answers with a number that it took unchecked from a request',
-    file: 'alloc/readers/stability.ts',
+    file: 'alloc/readers/reservations.ts',
     from: 'seq > 0n && seq <= source.current(slot).seq',
     to: 'true',
     test: ['alloc/readers/stability.test.ts', 'ignores the seq of a cancel with an unknown id'],
@@ -91,8 +91,8 @@ export const SHARING_MUTANTS: readonly Mutant[] = [
   }),
   mutant('reservations-of-one-writer', {
     rule: 'a writer that never settles takes no room from the others',
-    file: 'alloc/readers/stability.ts',
-    from: 'this.#makeOldestPlain();',
+    file: 'alloc/readers/reservations.ts',
+    from: 'this.#tracks.makeOldestPlain();',
     to: ';',
     test: [
       'alloc/readers/stability.test.ts',

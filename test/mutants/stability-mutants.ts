@@ -67,7 +67,7 @@ export const STABILITY_MUTANTS: readonly Mutant[] = [
   mutant('plain-log-trusts-overwritten-entry', {
     rule: 'an overwritten entry may have been for any counter of its chain',
     file: LOG,
-    from: 'this.#isOverwritten(entry) || step',
+    from: 'ring.isOverwritten(entry) || step',
     to: 'step',
     test: [LOG_TEST, 'never reports a bucket that is too early'],
   }),
@@ -82,22 +82,22 @@ export const STABILITY_MUTANTS: readonly Mutant[] = [
   mutant('plain-log-hides-overflow', {
     rule: 'after an overflow one wait covers the section',
     file: LOG,
-    from: 'if (this.#isOverwritten(this.#firstNeeded()))',
+    from: 'if (ring.isOverwritten(this.#firstNeeded()))',
     to: 'if (false)',
     test: [LOG_TEST, 'never reports a bucket that is too early'],
   }),
   mutant('plain-log-never-grows', {
     rule: 'the ring grows while its entries are needed',
     file: LOG,
-    from: 'this.#isOverwritten(first) && this.#capacity < this.#capacityMax',
-    to: 'false',
+    from: 'ring.growFor(first, this.#capacityMax);',
+    to: '',
     test: [LOG_TEST, "returns the exact time bucket of each counter's last number while within its limits"],
   }),
   mutant('seal-misses-unobserved-numbers', {
     rule: 'the seal observes each tracked counter',
     file: TRACKER,
-    from: 'const { first } = this.#observe(source, slot);',
-    to: 'const { first } = this.#sectionOf(source).tracks.get(slot);',
+    from: 'const { first } = tracks.observe(source, slot);',
+    to: 'const { first } = tracks.sectionOf(source).tracks.get(slot);',
     test: [TRACKER_TEST, 'in random histories'],
   }),
   mutant('move-without-holds-means-none', {
@@ -147,7 +147,7 @@ export const STABILITY_MUTANTS: readonly Mutant[] = [
   mutant('inherited-overflow-not-held', {
     rule: 'an inherited reservation beyond a limit counts as a plain number',
     file: TRACKER,
-    from: 'continue; this.#inheritPlain(inherited, [slot], bucket);',
+    from: 'continue; tracks.inheritPlain(inherited, [slot], bucket);',
     to: 'continue;',
     test: [TRACKER_TEST, 'holds an inherited reservation beyond openMax for the write timeout'],
   }),

@@ -1,5 +1,5 @@
 import { DEFAULT_RAISE_AHEAD_MS } from '../../src/alloc/counters/preallocator.ts';
-import type { STABILITY_LIMITS } from '../../src/alloc/readers/stability.ts';
+import type { STABILITY_LIMITS } from '../../src/alloc/readers/limits.ts';
 import { DEFAULT_LEASE_TERMS, DEFAULT_RENEW_EVERY_MS } from '../../src/model/lease.ts';
 import { SeededRandom } from '../harness/seeded-random.ts';
 import {

@@ -11,7 +11,7 @@ import type { Assignment } from '../../store/client/client.ts';
 import type { OwnedSections, OwnedSectionRange } from '../counters/owned-sections.ts';
 import type { SectionAllocator } from '../counters/section-allocator.ts';
 import type { AllocEvent } from '../events.ts';
-import type { SectionHolds } from '../readers/stability.ts';
+import type { SectionHolds } from '../readers/section-holds.ts';
 import type { SealedSection } from './holds.ts';
 import { FORCE_RELEASE_AFTER_MS, WORK_PER_TURN } from './limits.ts';
 import { HandoffReceiver, type PullCounters } from './receiver.ts';

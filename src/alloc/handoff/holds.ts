@@ -2,7 +2,7 @@ import type { Slot } from '../../model/ids.ts';
 import type * as wire from '../../rpc/gen/seqsvr/v1/handoff.ts';
 import type { SealedCounters } from '../counters/counters.ts';
 import type { SectionRecent } from '../readers/recent-numbers.ts';
-import type { SectionHolds } from '../readers/stability.ts';
+import type { SectionHolds } from '../readers/section-holds.ts';
 
 /** Larger holds are left out, so that a trailer fits into one message. Readers then wait as after a crash. */
 const HOLDS_BYTES_MAX = 1024 * 1024;

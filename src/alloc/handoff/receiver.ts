@@ -6,7 +6,7 @@ import { type Epoch, type SectionId, type Seq, toSectionId } from '../../model/i
 import type { IncomingRange, WindowRange } from '../../model/window.ts';
 import { rangeAt } from '../counters/owned-sections.ts';
 import { checkPage, type CounterPage, digestOf, formatOf, hashPage, slotCountOf } from '../counters/page.ts';
-import type { SectionHolds } from '../readers/stability.ts';
+import type { SectionHolds } from '../readers/section-holds.ts';
 import { fitsCounters, type SealedSection } from './holds.ts';
 import { BATCH_BYTES, BATCH_SECTIONS_MAX, BATCH_SECTIONS_MIN, PULL_LIMIT_MS } from './limits.ts';
 

@@ -1,5 +1,6 @@
 import { expect } from 'chai';
-import { CHAIN_MASK, PlainLog } from '../../../../src/alloc/readers/plain-log.ts';
+import { CHAIN_MASK } from '../../../../src/alloc/readers/chained-ring.ts';
+import { PlainLog } from '../../../../src/alloc/readers/plain-log.ts';
 import { type Bucket, LONG_AGO, Timeline } from '../../../../src/alloc/readers/timeline.ts';
 import type { SectionId, Slot } from '../../../../src/model/ids.ts';
 import { SeededRandom } from '../../../harness/seeded-random.ts';

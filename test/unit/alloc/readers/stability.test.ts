@@ -1,7 +1,8 @@
 import { expect } from 'chai';
 import { holdsFromWire, holdsToWire } from '../../../../src/alloc/handoff/holds.ts';
-import { CHAIN_MASK } from '../../../../src/alloc/readers/plain-log.ts';
-import { STABILITY_LIMITS, StabilityTracker, TRACK_IDLE_MS } from '../../../../src/alloc/readers/stability.ts';
+import { CHAIN_MASK } from '../../../../src/alloc/readers/chained-ring.ts';
+import { STABILITY_LIMITS } from '../../../../src/alloc/readers/limits.ts';
+import { StabilityTracker, TRACK_IDLE_MS } from '../../../../src/alloc/readers/stability.ts';
 import { LONG_AGO, Timeline } from '../../../../src/alloc/readers/timeline.ts';
 import type { Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.ts';
 import { RECENT_RANGES_MAX } from '../../../../src/model/recent.ts';
