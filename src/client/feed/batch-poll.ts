@@ -1,10 +1,10 @@
-import { onAbort } from '../../base/cancellation.ts';
 import { type ErrorCode, type FeedArgument, SeqError } from '../../base/errors.ts';
 import { fraction } from '../../base/random.ts';
 import { BATCH_ITEMS_MAX } from '../../model/operation.ts';
-import { type DeviceReader, type FeedParts, stopErrorOf } from './device-reader.ts';
+import type { DeviceReader } from './device-reader.ts';
 import type { IdCursor } from './options.ts';
 import type { Page } from './paging.ts';
+import { type FeedParts, onStop, stopErrorOf } from './parts.ts';
 
 /**
  * How many ids one call reads, apart from those that it finds behind a gap. It also raises this many marks at a time,
@@ -72,9 +72,9 @@ export class BatchPoll<Row, Id> {
   }
 
   async run(cursors: readonly IdCursor<Id>[]): Promise<SyncManyResult<Row, Id>> {
-    const { random, clientClosing, feedClosing } = this.#feed;
+    const { random } = this.#feed;
     const endReaders = (): void => this.#readers.forEach((reader) => reader.end());
-    const detach = onAbort([clientClosing, feedClosing, this.#options.signal], endReaders);
+    const detach = onStop(this.#feed, this.#options.signal, endReaders);
     try {
       this.#checkRunning();
       // With a fixed start, busy ids at the front would fill every call.

@@ -12,7 +12,7 @@ import { checkObject, checkSignal, parseInteger, type SeqLike, TIMEOUT_MAX_MS } 
 import { BatchPoll, type SyncManyResult } from './batch-poll.ts';
 import { BATCH_MAX, CallbackQueue } from './callback-queue.ts';
 import { CounterCheck } from './counter-check.ts';
-import { type Device, DeviceReader, type FeedParts } from './device-reader.ts';
+import { DeviceReader } from './device-reader.ts';
 import { Gaps } from './gaps.ts';
 import { GroupedFollow, type OpenGroups } from './grouped-follow.ts';
 import { Marks } from './marks.ts';
@@ -25,7 +25,10 @@ import {
   type RowsRequest,
 } from './options.ts';
 import type { Page } from './paging.ts';
+import type { Device, FeedParts } from './parts.ts';
+import { Poll } from './poll.ts';
 import { parsePosition } from './position.ts';
+import { Push } from './push.ts';
 
 /**
  * Answers "what is new since my cursor?" from the application's table; see SeqClient.feed(). A cursor is the `resume`
@@ -134,13 +137,14 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
     checkObject(options, 'options of sync', SYNC_KEYS);
     const waitMs = parseInteger(options.waitMs ?? 0, { what: 'waitMs', min: 0, max: TIMEOUT_MAX_MS });
     this.#checkCaller(options);
-    return this.#readerOf(id, cursor, options).sync(waitMs);
+    return new Poll(this.#parts, this.#deviceOf(id, cursor, options)).run(waitMs);
   }
 
   async syncMany(cursors: FeedCursors<Id>, options: SyncOptions = {}): Promise<SyncManyResult<Row, Id>> {
     checkObject(options, 'options of syncMany', SIGNAL_KEYS);
     this.#checkCaller(options);
-    const readerOf = (id: Id, cursor: unknown): DeviceReader<Row, Id> => this.#readerOf(id, cursor, options);
+    const readerOf = (id: Id, cursor: unknown): DeviceReader<Row, Id> =>
+      new DeviceReader(this.#parts, this.#deviceOf(id, cursor, options));
     return new BatchPoll(this.#parts, { signal: options.signal, readerOf }).run(parseCursors(cursors));
   }
 
@@ -149,16 +153,16 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
     checkObject(options, 'options of follow', SIGNAL_KEYS);
     this.#checkCaller(options);
     const device = this.#deviceOf(id, cursor, options);
-    const reader = this.#options.shared
+    const pages = this.#options.shared
       ? new GroupedFollow(this.#parts, device, this.#openGroups)
-      : new DeviceReader(this.#parts, device);
+      : new Push(this.#parts, device);
     let pending: Promise<Page<Row> | undefined> | undefined;
     const iterator: AsyncIterableIterator<Page<Row>> = {
       [Symbol.asyncIterator]: () => iterator,
       next: async () => {
         if (pending !== undefined) return pending.then(() => iterator.next());
         try {
-          pending = reader.next();
+          pending = pages.next();
           const value = await pending;
           return value === undefined ? DONE : { done: false, value };
         } finally {
@@ -166,7 +170,7 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
         }
       },
       return: () => {
-        reader.end();
+        pages.end();
         return Promise.resolve(DONE);
       },
     };
@@ -181,10 +185,6 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
     checkSignal(signal);
     if (this.#core.writer.scopes.innermost?.isInTransaction)
       throw invalid('a feed must not be read inside a transaction or scope, because an old snapshot can hide rows');
-  }
-
-  #readerOf(id: Id, cursor: unknown, options: SyncOptions): DeviceReader<Row, Id> {
-    return new DeviceReader(this.#parts, this.#deviceOf(id, cursor, options));
   }
 
   #deviceOf(id: Id, cursor: unknown, { signal }: SyncOptions): Device<Row, Id> {

@@ -1,11 +1,12 @@
 import { onAbort } from '../../base/cancellation.ts';
-import { type Device, DeviceReader, type FeedParts } from './device-reader.ts';
 import type { Page } from './paging.ts';
+import type { Device, FeedParts } from './parts.ts';
 import { parsePosition } from './position.ts';
+import { Push } from './push.ts';
 
-/** The follows that have taken the same pages from one reader. */
+/** The follows that have taken the same pages from one push. */
 interface FollowGroup<Row, Id> {
-  readonly reader: DeviceReader<Row, Id>;
+  readonly push: Push<Row, Id>;
   readonly members: Set<GroupedFollow<Row, Id>>;
   /** Set while the next page is being read or waited for. */
   request: { readonly place: string | undefined } | undefined;
@@ -14,13 +15,8 @@ interface FollowGroup<Row, Id> {
 /** The groups of one feed that wait at a cursor without early rows. Any follow at that place needs their next page. */
 export type OpenGroups<Row, Id> = Map<string, FollowGroup<Row, Id>>;
 
-interface Waiter<Row> {
-  readonly resolve: (page: Page<Row> | undefined) => void;
-  readonly reject: (error: unknown) => void;
-}
-
 /**
- * A follow of a shared feed. Those at the same cursor use one reader, so that a page is made once for all of them. One
+ * A follow of a shared feed. Those at the same cursor use one push, so that a page is made once for all of them. One
  * that is still busy when its group gets the next page drops out, and continues from its own resume.
  */
 export class GroupedFollow<Row, Id> {
@@ -30,7 +26,7 @@ export class GroupedFollow<Row, Id> {
   /** That of the last page, or `undefined` before the first. */
   #resume: string | undefined;
   #group: FollowGroup<Row, Id> | undefined;
-  #waiter: Waiter<Row> | undefined;
+  #waiter: PromiseWithResolvers<Page<Row> | undefined> | undefined;
   #detach: (() => void) | undefined;
   #hasEnded = false;
 
@@ -40,15 +36,15 @@ export class GroupedFollow<Row, Id> {
     this.#openGroups = openGroups;
   }
 
-  /** Does DeviceReader.next(). Calls must not overlap. */
+  /** Does Push.next(). Calls must not overlap. */
   next(): Promise<Page<Row> | undefined> {
     const { signal } = this.#device;
     if (this.#hasEnded || signal?.aborted) return Promise.resolve(undefined);
     this.#detach ??= onAbort([signal], () => this.end());
-    return new Promise((resolve, reject) => {
-      this.#waiter = { resolve, reject };
-      if (this.#group?.request === undefined) this.#request();
-    });
+    const waiter = Promise.withResolvers<Page<Row> | undefined>();
+    this.#waiter = waiter;
+    if (this.#group?.request === undefined) this.#request();
+    return waiter.promise;
   }
 
   /** Idempotent. */
@@ -68,7 +64,7 @@ export class GroupedFollow<Row, Id> {
     if (open !== undefined) this.#leave();
     const group = open ??
       this.#group ?? {
-        reader: new DeviceReader(this.#feed, { ...this.#device, position, signal: undefined }),
+        push: new Push(this.#feed, { ...this.#device, position, signal: undefined }),
         members: new Set(),
         request: undefined,
       };
@@ -77,7 +73,7 @@ export class GroupedFollow<Row, Id> {
     if (open !== undefined) return;
     group.request = { place };
     if (place !== undefined) this.#openGroups.set(place, group);
-    group.reader.next().then(
+    group.push.next().then(
       (page) => this.#answer(group, (member) => member.#receive(page)),
       (error: unknown) => this.#answer(group, (member) => member.#fail(error)),
     );
@@ -109,7 +105,7 @@ export class GroupedFollow<Row, Id> {
     this.#group = undefined;
     if (group?.members.delete(this) !== true || group.members.size > 0) return;
     this.#close(group);
-    group.reader.end();
+    group.push.end();
   }
 
   /** Ends the group's request, so that no further follow joins it. */
