@@ -2,6 +2,7 @@ import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import gte from 'semver/functions/gte.js';
 import { hasCode } from '../base/errors.ts';
+import { GRPC_TESTED, hasInternals } from '../rpc/server/grpc-internals.ts';
 import { RefusedError } from './exit.ts';
 
 /**
@@ -59,8 +60,18 @@ export function dependencyFindings(
   });
 }
 
-/** Throws RefusedError listing every dependency that is too old, and why. */
+/** Throws RefusedError if a dependency is too old, or if grpc-js lacks the internals that a server's limits need. */
 export function requireDependencies(findings = dependencyFindings()): void {
+  requireMinimumVersions(findings);
+  if (hasInternals()) return;
+  const found = findings.find(({ floor }) => floor.name === '@grpc/grpc-js')?.version;
+  throw new RefusedError(
+    `@grpc/grpc-js ${found} lacks the internals with which a server limits its callers: ` +
+      `remove any override of its version where seqsvr is installed, so that ${GRPC_TESTED} is used`,
+  );
+}
+
+function requireMinimumVersions(findings: readonly DependencyFinding[]): void {
   const outdated = findings.filter(({ isHighEnough }) => !isHighEnough);
   if (outdated.length === 0) return;
   const lines = outdated.map(

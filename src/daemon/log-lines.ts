@@ -59,14 +59,6 @@ export const LINE_DOCS = {
       when: 'A value in the config file is probably a mistake. The node uses it as written. Correct the file.',
       fields: ['at', 'key', 'rule'],
     },
-    grpcServedPlainly: {
-      level: 'warn',
-      when:
-        'The internals of the installed grpc-js (`found`) differ from those of the tested version. ' +
-        'The node serves without the features in `leftOut`. ' +
-        'To fix this, run `npm install @grpc/grpc-js@VERSION` with the tested version.',
-      fields: ['found', 'tested', 'leftOut'],
-    },
     noCluster: {
       level: 'warn',
       when: "A store's directory holds no cluster. It waits for its volume, a restore or `seqctl cluster create`.",

@@ -14,11 +14,10 @@ import {
 } from '../config/config.ts';
 import { type ConfigWarning, unusableAddresses } from '../config/warnings.ts';
 import { workerConfig } from '../config/workers.ts';
-import { GRPC_TESTED, hasInternals, FALLBACK_LIMITATIONS } from '../rpc/server/grpc-internals.ts';
 import { quietGrpc } from '../rpc/transport.ts';
 import { type LogLevel, LogThreshold } from '../telemetry/log-level.ts';
 import { createLog, RecentLog } from '../telemetry/log.ts';
-import { dependencyFindings, requireDependencies } from './dependency-floors.ts';
+import { requireDependencies } from './dependency-floors.ts';
 import { collectWhenIdle } from './heap.ts';
 import type { NodeLog } from './log-lines.ts';
 import { isForwardedTo, localRoutesOf } from './own-address.ts';
@@ -128,10 +127,7 @@ function run(
     for (const { line, key, rule } of warnings)
       log.write('warn', 'settingDoubted', { at: `${file}:${line}`, key, rule });
   }
-  if (!isSupervisor(first)) {
-    omitStackTraces();
-    if (!hasInternals()) warnOfUntestedGrpc(log);
-  }
+  if (!isSupervisor(first)) omitStackTraces();
   const localRoutes = localRoutesOf(nodes.map(({ config }) => config));
   return runProcess({
     clock: systemClock,
@@ -174,9 +170,4 @@ async function dropForwardedAddresses(warnings: readonly ConfigWarning[]): Promi
     if (warning.way === undefined || !(await isForwardedTo(warning.way.address, warning.way.listen)))
       remaining.push(warning);
   return remaining;
-}
-
-function warnOfUntestedGrpc(log: NodeLog): void {
-  const found = dependencyFindings().find(({ floor }) => floor.name === '@grpc/grpc-js')?.version;
-  log.write('warn', 'grpcServedPlainly', { found, tested: GRPC_TESTED, leftOut: FALLBACK_LIMITATIONS });
 }

@@ -35,7 +35,9 @@ interface ProgramEdit {
 }
 
 /** Every intended break since the previous release. Empty this list when a release is added to RELEASES. */
-export const BREAKS: readonly Break[] = [];
+export const BREAKS: readonly Break[] = [
+  { step: 'the event `grpcServedPlainly` is gone', findings: { events: ['process.grpcServedPlainly is gone'] } },
+];
 
 /** Returns the source of a frozen program after the upgrade steps. Fails if a step no longer finds its place. */
 export function withUpgradeSteps(program: string, source: string, { isUpgraded }: { isUpgraded: boolean }): string {

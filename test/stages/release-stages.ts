@@ -75,6 +75,7 @@ const LIVE: Stage = {
     'recipes/fence': [0.2, 0.9],
     'mark/primaries': [0.2, 1],
     'live/forgotten-connections': [0.2, 0.6],
+    'live/unknown-grpc': [0.2, 1],
     'live/faulty-disk': [0.1, 1],
   }),
 };
@@ -147,7 +148,7 @@ export const RELEASE: readonly Stage[] = [
   {
     name: 'usage',
     serial: timed(files, { 'package/': 7, 'console/': 0.8, 'bench/': 0.1 }),
-    waiting: waiting(files, { 'cli/': [2.8, 1], 'plain-grpc/': [2.7, 0.5] }),
+    waiting: waiting(files, { 'cli/': [2.8, 1] }),
   },
   { name: 'site', serial: timed(files, { 'site/': 2 }) },
   {

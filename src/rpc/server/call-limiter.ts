@@ -96,18 +96,15 @@ export class CallLimiter {
   readonly #methods = new Map<string, MethodStats>();
 
   readonly #listener: Pick<PortListener, 'penalize' | 'noteReset'>;
-  /** `undefined` if grpc-js uses its own message decoder. */
-  readonly #budget: ReceiveBudget | undefined;
+  readonly #budget: ReceiveBudget;
 
   /**
    * `listener` is told of each call whose request was malformed, too large, or cancelled before it arrived.
    * `authenticator` is `undefined` if authentication is disabled.
    * `audit` receives every call of an audited method (access.ts), including denied calls.
-   * `isPublicApiOnly` is set if the internals of grpc-js are unavailable.
    */
   constructor(options: {
     readonly messageBytesMax: number;
-    readonly isPublicApiOnly: boolean;
     readonly clock: Clock;
     readonly definitions: readonly ServiceDefinition[];
     readonly listener: Pick<PortListener, 'penalize' | 'noteReset'>;
@@ -119,7 +116,7 @@ export class CallLimiter {
   }) {
     const { clock, definitions, listener, isShared = false, authenticator, audit } = options;
     this.#clock = clock;
-    this.#budget = options.isPublicApiOnly ? undefined : new ReceiveBudget(options.messageBytesMax);
+    this.#budget = new ReceiveBudget(options.messageBytesMax);
     this.#listener = listener;
     this.#calls = new OpenCalls(isShared);
     this.#longPolls = new OpenCalls(isShared);
@@ -153,7 +150,7 @@ export class CallLimiter {
       calls: this.stats.openCount - streamCount,
       callsOfAddresses: countOfAddresses - streamCount,
       unfinishedRequests: this.#unfinished.size,
-      requestBytes: this.#budget?.heldBytes ?? 0,
+      requestBytes: this.#budget.heldBytes,
     };
   }
 
@@ -228,9 +225,9 @@ export class CallLimiter {
     if (this.#unfinished.delete(call)) this.#listener.noteReset(peer, { hasDeadline: call.getDeadline() !== Infinity });
   }
 
-  /** Creates the message reader of a call. Returns `undefined` if grpc-js uses its own. */
-  readerOf(call: LimitedCall): MessageReader | undefined {
-    return this.#budget && new MessageReader(this.#budget, (reason) => this.#endUnfinished(call, reason));
+  /** Creates the message reader of a call. */
+  readerOf(call: LimitedCall): MessageReader {
+    return new MessageReader(this.#budget, (reason) => this.#endUnfinished(call, reason));
   }
 
   /** Penalizes the caller of a stream that was ended for a protocol violation. */
@@ -370,7 +367,7 @@ class LimitedCall extends ServerInterceptingCall {
   readonly staysOpen: boolean;
   /** Whether the `allocId` in the request must name the caller. */
   readonly #isSelfOnly: boolean;
-  readonly #reader: MessageReader | undefined;
+  readonly #reader: MessageReader;
   /** The gRPC path. */
   readonly method: string;
   #isHandled = false;
@@ -397,16 +394,16 @@ class LimitedCall extends ServerInterceptingCall {
     this.staysOpen = requestStream || responseStream;
     this.#startedMs = clock.nowMs();
     this.#reader = limiter.readerOf(this);
-    if (this.#reader !== undefined) readMessagesWith(call, this.#reader);
+    readMessagesWith(call, this.#reader);
   }
 
   get startedMs(): number {
     return this.#startedMs;
   }
 
-  /** Whether this is a stream of requests that holds no part of a message. Without our reader, that is unknown. */
+  /** Whether this is a stream of requests that holds no part of a message. */
   get isIdleStream(): boolean {
-    return this.isStream && this.#reader?.heldBytes === 0;
+    return this.isStream && this.#reader.heldBytes === 0;
   }
 
   override start(listener: InterceptingListener): void {
@@ -440,7 +437,7 @@ class LimitedCall extends ServerInterceptingCall {
         if (isAdmitted) listener.onReceiveHalfClose();
       },
       onCancel: () => {
-        this.#reader?.close();
+        this.#reader.close();
         this.#limiter.onClosed(this);
         // onCancel fires at the end of every call. A call without a status by now was cancelled by its caller.
         this.#recordOutcome(status.CANCELLED);
@@ -462,7 +459,7 @@ class LimitedCall extends ServerInterceptingCall {
 
   /** A stream's messages may bypass the limiter only if it neither authorizes nor audits their content. */
   #admit(listener: InterceptingListener, metadata: Metadata): void {
-    if (this.isStream && this.#reader !== undefined && !this.#isSelfOnly && this.#audit === undefined) {
+    if (this.isStream && !this.#isSelfOnly && this.#audit === undefined) {
       const onFirstMessage = (): void => this.#limiter.onRequest(this);
       offerRawCall(metadata, {
         stream: http2StreamOf(this.#call),
@@ -476,7 +473,7 @@ class LimitedCall extends ServerInterceptingCall {
 
   /** Compression is not supported, because a small request could expand to a large one in memory. */
   #rejectIfCompressed(): void {
-    if (this.#reader === undefined || encodingOf(this.#call) === 'identity') return;
+    if (encodingOf(this.#call) === 'identity') return;
     this.#limiter.stats.compressedCount += 1;
     this.sendStatus({
       code: status.UNIMPLEMENTED,
@@ -528,15 +525,14 @@ class LimitedCall extends ServerInterceptingCall {
 
   override sendMetadata(metadata: Metadata): void {
     this.#hasSentHeaders = true;
-    if (this.#reader !== undefined) metadata.set(ACCEPT_HEADER, 'identity');
+    metadata.set(ACCEPT_HEADER, 'identity');
     this.#call.sendMetadata(metadata);
   }
 
   override sendMessage(message: unknown, callback: () => void): void {
     if (!this.#hasSentHeaders) {
       this.#hasSentHeaders = true;
-      // Without our reader, grpc-js decompresses requests, so its default header is correct.
-      if (this.#reader !== undefined) this.#call.sendMetadata(ACCEPTED);
+      this.#call.sendMetadata(ACCEPTED);
     }
     this.#call.sendMessage(message, callback);
   }
@@ -547,7 +543,7 @@ class LimitedCall extends ServerInterceptingCall {
     // A failed unary call is not penalized. A stream ends with these codes only if its caller violated the protocol.
     if (this.isStream && (result.code === status.INVALID_ARGUMENT || result.code === status.INTERNAL))
       this.#limiter.onViolation(this);
-    if (this.isStream && this.#reader !== undefined) {
+    if (this.isStream) {
       // grpc-js would keep the stream for as long as its caller does.
       const stream = http2StreamOf(this.#call);
       stream.once('finish', () => discardRest(stream, this.#clock));

@@ -15,14 +15,6 @@ import {
 /** The grpc-js version that the tests use. package.json pins exactly this version. */
 export const GRPC_TESTED = '1.14.7';
 
-/** Explains to operators what is lost if the internals of grpc-js differ from those of GRPC_TESTED. */
-export const FALLBACK_LIMITATIONS =
-  'unary calls and frames cost more CPU time; compressed requests are accepted; a deadline of more ' +
-  'than 24 days expires immediately; connections close without GOAWAY when a certificate expires; ' +
-  'a stream must send its first message within 10 s; ' +
-  "no limits on headers (beyond Node's own), on the total size of incomplete messages, " +
-  'on immediately reset calls, or on PING and SETTINGS frames';
-
 /** The private members of a grpc-js server that have no public equivalent. */
 interface ServerInternals {
   readonly http2Servers: ReadonlyMap<Http2Server, unknown>;
@@ -62,13 +54,9 @@ export interface ClientAttempt {
   readonly receive: (data: Buffer) => void;
 }
 
-/** Caches hasInternals(). */
-let isFound: boolean | undefined;
-
-/** Whether the accessors for servers work with the installed grpc-js. They are used all together or not at all. */
+/** Whether the accessors for servers work with the installed grpc-js. */
 export function hasInternals(): boolean {
-  isFound ??= probeInternals((options) => new Server(options));
-  return isFound;
+  return probeInternals((options) => new Server(options));
 }
 
 /** The HTTP/2 servers that grpc-js created. */

@@ -11,12 +11,9 @@ import type { LocalTokenGuard } from '../auth/local-token.ts';
 import { RESPONSE_BYTES_MAX } from '../limits.ts';
 import { AdmissionQueue } from './admission.ts';
 import { CallLimiter } from './call-limiter.ts';
-import { MAX_CONNECTION_AGE_MS } from './connection-age.ts';
-import { hasInternals } from './grpc-internals.ts';
 import { CALLS_PER_CONNECTION_MAX, installHttp2Layer } from './http2-layer.ts';
 import {
   Listener,
-  LISTENER_LIMITS,
   type ListenerSecurity,
   type ListenerStats,
   peerOf,
@@ -41,15 +38,6 @@ const SERVER_OPTIONS: ServerOptions = {
   'grpc.keepalive_time_ms': 30_000,
   'grpc.keepalive_timeout_ms': 10_000,
   'grpc.enable_channelz': 0,
-};
-
-/**
- * Without access to its internals, grpc-js enforces the connection age. It adds 10% of jitter either way, so it always
- * acts before ConnectionAgeLimiter.
- */
-const FALLBACK_OPTIONS: ServerOptions = {
-  'grpc.max_connection_age_ms': 0.8 * MAX_CONNECTION_AGE_MS,
-  'grpc.max_connection_age_grace_ms': LISTENER_LIMITS.expiryGraceMs,
 };
 
 /** How a server authenticates its callers. */
@@ -119,8 +107,7 @@ export const NO_SERVER_STATS: ServerStats = {
 
 /**
  * A gRPC server behind a Listener and a CallLimiter, because grpc-js bounds neither connections nor
- * incomplete calls. If the internals of grpc-js differ from the tested version, the server uses only its public API
- * (see FALLBACK_LIMITATIONS).
+ * incomplete calls. Requires hasInternals().
  */
 export class GrpcServer implements RpcServer {
   readonly #options: ServeOptions;
@@ -135,7 +122,6 @@ export class GrpcServer implements RpcServer {
 
   private constructor(options: ServeOptions) {
     const { clock, maxRequestBytes = REQUEST_BYTES_MAX, services, security, audit, isShared = false } = options;
-    const isPublicApiOnly = !hasInternals();
     this.#options = options;
     this.#queue = new AdmissionQueue({ nowMs: () => clock.nowMs(), defer: nextTurn });
     this.#listener = new Listener(options, {
@@ -146,7 +132,6 @@ export class GrpcServer implements RpcServer {
     this.#calls = new CallLimiter({
       clock,
       messageBytesMax: maxRequestBytes,
-      isPublicApiOnly,
       definitions: services.map(({ definition }) => definition),
       listener: this.#listener,
       isShared,
@@ -157,7 +142,6 @@ export class GrpcServer implements RpcServer {
     });
     this.#server = new Server({
       ...SERVER_OPTIONS,
-      ...(isPublicApiOnly ? FALLBACK_OPTIONS : {}),
       ...(options.keepsIdleConnections && { 'grpc.max_connection_idle_ms': Number.POSITIVE_INFINITY }),
       'grpc.max_receive_message_length': maxRequestBytes,
       interceptors: [this.#calls.interceptor],
@@ -165,7 +149,6 @@ export class GrpcServer implements RpcServer {
     for (const { definition, implementation } of services) this.#server.addService(definition, implementation);
     // The listener terminates TLS, so grpc-js always sees plaintext HTTP/2.
     this.#injector = this.#server.createConnectionInjector(ServerCredentials.createInsecure());
-    if (isPublicApiOnly) return;
     installHttp2Layer(this.#server, {
       clock,
       services,
@@ -233,12 +216,9 @@ export class GrpcServer implements RpcServer {
     } else this.#injector.injectConnection(socket);
     const session = this.#newSessions.pop();
     if (session === undefined) {
-      // Without access to the session, calls cannot be seen and GOAWAY cannot be sent.
+      // The socket was refused or has closed already.
       onRequest();
-      return {
-        drain: (cause) => (cause === 'expired' ? socket.destroy() : undefined),
-        destroy: () => socket.destroy(),
-      };
+      return { drain: () => socket.destroy(), destroy: () => socket.destroy() };
     }
     session.once('stream', onRequest);
     // close() sends GOAWAY and waits for the open calls. A call that crosses it is refused, which is safe to retry.

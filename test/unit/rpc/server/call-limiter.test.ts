@@ -86,19 +86,6 @@ describe('CallLimiter', () => {
     limiter.close();
   });
 
-  it('ends a stream without a whole first message if the internals of grpc-js are unavailable', async () => {
-    const clock = new VirtualClock();
-    const limiter = limiterOf(clock, () => undefined, true);
-    const slow = begun(
-      limiter,
-      Object.assign(new FakeCall('10.0.0.1'), { hasRequest: false }),
-      SeqServiceService.watch,
-    );
-    await clock.elapse(REQUEST_MAX_MS + 1_000);
-    expect(slow.status).to.include({ code: 8 });
-    limiter.close();
-  });
-
   it('ends a call without a request after REQUEST_MAX_MS, even after an idle period', async () => {
     const clock = new VirtualClock();
     let penaltyCount = 0;
@@ -114,10 +101,9 @@ describe('CallLimiter', () => {
   });
 });
 
-function limiterOf(clock: VirtualClock, penalize: () => void, isPublicApiOnly = false): CallLimiter {
+function limiterOf(clock: VirtualClock, penalize: () => void): CallLimiter {
   return new CallLimiter({
     messageBytesMax: 1_000,
-    isPublicApiOnly,
     clock,
     definitions: [RouteServiceService],
     listener: { penalize, noteReset: penalize },
