@@ -194,7 +194,7 @@ export class Watches {
     // The wait counts from the arrival, on the clock that has advanced least.
     const passedMs = Math.max(0, Math.floor(shortestMs(last.at, now)));
     const latestStableInMs = Math.max(0, last.answer.latestStableInMs - passedMs);
-    const recent = last.answer.recent && recentAfter(last.answer.recent, passedMs);
+    const recent = recentAfter(last.answer.recent, passedMs);
     const answer = { ...last.answer, latestStableInMs, recent };
     for (const { after, onState } of listeners)
       onState(withTracked(answer, tracker, after <= answer.latest ? after : 0n));

@@ -213,8 +213,8 @@ export interface StabilityResult {
   readonly latest: bigint;
   /** When `latest` is stable by time alone, on any clock within the drift bound. 0 if it is stable now. */
   readonly latestStableInMs: number;
-  /** The recent numbers up to `latest`, in order. `undefined` if the node that answered cannot name them. */
-  readonly recent?: readonly RecentRange[] | undefined;
+  /** The recent numbers up to `latest`, in order. */
+  readonly recent: readonly RecentRange[];
   /** An opaque uint64 above 0 that changes with every settle of the counter, and with its owner. */
   readonly token?: bigint | undefined;
   readonly epoch: Epoch;

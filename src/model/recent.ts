@@ -1,4 +1,4 @@
-import { type ErrorCode, SeqError } from '../base/errors.ts';
+import { SeqError } from '../base/errors.ts';
 
 /** An answer has at most this many ranges of recent numbers. */
 export const RECENT_RANGES_MAX = 16;
@@ -22,11 +22,9 @@ export function recentAfter(ranges: readonly RecentRange[], passedMs: number): R
     .map(({ first, last, leftMs }) => ({ first, last, leftMs: leftMs - passedMs }));
 }
 
-/** The error for an answer that does not name its recent numbers. */
-export function noRecentError(code: ErrorCode = 'PROTOCOL'): SeqError {
-  return new SeqError(
-    code,
-    'the node that answered cannot name recent numbers: upgrade all servers and gateways to 0.12.0 or later',
-    { definite: true },
-  );
+/** The error for an answer about a stable number that lacks the recent numbers. A feed could miss rows behind it. */
+export function noRecentError(): SeqError {
+  return new SeqError('PROTOCOL', 'the node answered without recent numbers: upgrade all servers and gateways', {
+    definite: true,
+  });
 }

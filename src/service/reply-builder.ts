@@ -43,8 +43,7 @@ export class ReplyBuilder {
   #hasDetails = false;
   #hasTokens = false;
   #recentCount = 0;
-  /** Whether the answers name their recent numbers. A gateway may have some from an owner that cannot. */
-  #namesRecent: boolean | undefined;
+  #hasStabilities = false;
   /** Failed operations since the process started, by code. */
   readonly failedCounts: Record<ErrorCode, number> = { ...NO_FAILURES };
   #answerCount = 0;
@@ -65,7 +64,7 @@ export class ReplyBuilder {
     this.#hasDetails = false;
     this.#hasTokens = false;
     this.#recentCount = 0;
-    this.#namesRecent = undefined;
+    this.#hasStabilities = false;
     this.#answerCount = 0;
     if (this.#inexact.length > 0) this.#inexact = [];
     if (this.#errors.length === 0) return;
@@ -162,7 +161,7 @@ export class ReplyBuilder {
   #usedDetails(): ResultDetails<ColumnBuffer> {
     const { kinds, durationsMs, stables, tokens, recentEnds } = this.#details;
     const details = { kinds, durationsMs, stables, tokens: this.#hasTokens ? tokens : undefined };
-    if (this.#namesRecent !== true) return details;
+    if (!this.#hasStabilities) return details;
     // Only the answers with ranges have written their ends.
     const { words } = recentEnds;
     for (let at = 1; at < this.#answerCount; at++) words[at] = Math.max(words[at] ?? 0, words[at - 1] ?? 0);
@@ -181,8 +180,8 @@ export class ReplyBuilder {
     stables.put(at, lowOf(stable), highOf(stable));
     tokens.put(at, lowOf(token), highOf(token));
     this.#hasTokens ||= token > 0n;
-    this.#namesRecent = (this.#namesRecent ?? true) && recent !== undefined;
-    for (const { first, last, leftMs } of recent ?? []) {
+    this.#hasStabilities = true;
+    for (const { first, last, leftMs } of recent) {
       RECENTS.put(this.#recentCount++, lowOf(first), highOf(first));
       RECENTS.put(this.#recentCount++, lowOf(last), highOf(last));
       RECENTS.put(this.#recentCount++, leftMs);

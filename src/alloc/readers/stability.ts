@@ -125,7 +125,7 @@ export class StabilityTracker {
     return this.#tracks.find(section, slot)?.signal ?? 0;
   }
 
-  stabilityOf(source: CounterSource, slot: Slot, now: Instant): StabilityResult {
+  stabilityOf(source: CounterSource, slot: Slot, now: Instant): Omit<StabilityResult, 'recent'> {
     const { timeline } = this;
     if (timeline.expire(now)) this.#tracks.expireReservations();
     const track = this.#tracks.observe(source, slot);

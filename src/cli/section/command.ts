@@ -236,7 +236,7 @@ function sectionRebalance(args: MoveArgs, streams: Streams): Promise<number> {
       emptyMessage: 'nothing to move: the sections are spread evenly',
       send: (isDryRun) =>
         session.finder.callLeader((channel, options) =>
-          channel.call(Placement.rebalance, { isDryRun, reason: args.reason, listsKeys: true }, options),
+          channel.call(Placement.rebalance, { isDryRun, reason: args.reason }, options),
         ),
     }),
   );

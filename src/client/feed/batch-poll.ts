@@ -22,7 +22,7 @@ export interface SyncManyResult<Row, Id = string> {
   /** True if the device should save the pages, and ask again immediately with all its ids. */
   readonly more: boolean;
   /** True if rows or ids were left out, also when asking again immediately would bring nothing new. */
-  readonly partial?: boolean;
+  readonly partial: boolean;
 }
 
 /** The page of one id. Its `more` is true only if its cursor has moved. */

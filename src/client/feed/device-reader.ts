@@ -1,6 +1,6 @@
 import { Canceller, type CancelSignal } from '../../base/cancellation.ts';
 import { SeqError } from '../../base/errors.ts';
-import { noRecentError, type RecentRange } from '../../model/recent.ts';
+import { type RecentRange } from '../../model/recent.ts';
 import { showId } from '../delay-warnings.ts';
 import { withArgument } from '../errors.ts';
 import type { HeardAnswer } from '../reading/shared-watches.ts';
@@ -117,7 +117,6 @@ export class DeviceReader<Row, Id> {
     this.#upTo = higherOf(this.#start, stable);
     this.#askedToken = this.#heard?.answer.token;
     this.#hasHint = this.#latest > this.#start;
-    if (this.#feed.gaps !== undefined && this.#heard?.answer.recent === undefined) throw noRecentError();
   }
 
   /** Takes an event of the counter's watch, and returns whether it is news. A slow device keeps only the newest. */

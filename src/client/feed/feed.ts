@@ -36,8 +36,8 @@ import { Push } from './push.ts';
  *
  * sync() and follow() fail with OUT_OF_RANGE if the cursor is above the counter. They fail with INVALID_ARGUMENT for an
  * invalid id or cursor, inside transaction() or scope(), if a callback's result breaks its rules, and if more than
- * 10,000 rows share a number. Only the errors of an id or a cursor have `argument`. They fail with PROTOCOL on a node
- * older than 0.12.0. A row above its counter fails the read with UNAVAILABLE, which follow() retries.
+ * 10,000 rows share a number. Only the errors of an id or a cursor have `argument`. A row above its counter fails
+ * the read with UNAVAILABLE, which follow() retries.
  */
 export interface Feed<Row, Id = string> {
   /**

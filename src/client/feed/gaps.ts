@@ -1,7 +1,7 @@
 import type { Instant } from '../../base/clock.ts';
 import { SEQ_MAX } from '../../model/ids.ts';
 import { shortestMs } from '../../model/lease.ts';
-import { noRecentError, recentAfter, type RecentRange } from '../../model/recent.ts';
+import { recentAfter, type RecentRange } from '../../model/recent.ts';
 import type { MissingRow } from '../delay-warnings.ts';
 import type { HeardAnswer } from '../reading/shared-watches.ts';
 import { higherOf, StableTracker } from '../reading/stable-tracker.ts';
@@ -61,9 +61,8 @@ export class Gaps {
   /** Least recently read first. */
   readonly #counters = new Map<Target, CounterGaps>();
 
-  /** Returns the numbers that are recent now, in order. Throws PROTOCOL if the answer does not name them. */
+  /** Returns the numbers that are recent now, in order. */
   recentAt(target: Target, { answer, at }: HeardAnswer, now: Instant): RecentRange[] {
-    if (answer.recent === undefined) throw noRecentError();
     const named = recentAfter(answer.recent, Math.max(0, shortestMs(at, now)));
     const ageing = this.#counters.get(target)?.ageing;
     if (named.length === 0) this.#counters.delete(target);

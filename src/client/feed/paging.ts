@@ -17,9 +17,9 @@ export interface Page<Row> {
   readonly cursor: string;
   /**
    * What to pass to the next call: the cursor, and the early rows that the device has, so that a poll does not repeat
-   * them. It is opaque, and safe in a URL. positionOf() returns its cursor. Only a test double may lack it.
+   * them. It is opaque, and safe in a URL. positionOf() returns its cursor.
    */
-  readonly resume?: string;
+  readonly resume: string;
   /** True if rows were left out, so the device should ask again immediately. */
   readonly more: boolean;
 }

@@ -225,7 +225,7 @@ export class RoutingCache {
   #requireCluster(table: RoutingTable): void {
     const found = identityOf(table);
     if (found === undefined)
-      throw misdirected('cluster', 'the node reports no cluster id: this client needs nodes of 0.11.0 or later');
+      throw misdirected('cluster', 'the node reports no cluster id: upgrade all servers and gateways');
     const expected = this.#clusterId;
     if (expected === undefined) return;
     const { founding } = this;

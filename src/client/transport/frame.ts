@@ -3,7 +3,7 @@ import type { Span } from '../../base/tracing.ts';
 import { highOf, isAbove, lowOf } from '../../base/uint64.ts';
 import { KEY_BYTES_MAX } from '../../model/keys.ts';
 import { RESERVATION_ID_BYTES_MAX } from '../../model/operation.ts';
-import type { RecentRange } from '../../model/recent.ts';
+import { noRecentError, type RecentRange } from '../../model/recent.ts';
 import { OP_KIND, type OpsReply, recentAt, RESULT_KIND } from '../../rpc/codec/exchange.ts';
 import type { ColumnBuffer, TextColumnBuffer } from '../../rpc/codec/protobuf.ts';
 import { OPS_PER_FRAME_MAX, TEXT_BYTES_PER_FRAME_MAX } from '../../rpc/limits.ts';
@@ -477,10 +477,11 @@ function readDetail(answer: AnswerFields, { details }: OpsReply, at: number, { i
   answer.isExact = false;
 }
 
-/** A plain number in place of a reservation or a stable number would let readers miss records. */
+/** A plain number in place of a reservation or a stable number would let readers miss records, as would no ranges. */
 function missingDetailError({ detail }: AnswerFields, { intent }: FrameWaiter): SeqError | undefined {
-  if (intent === undefined || intent.kind === OP_KIND.settle || detail !== undefined) return undefined;
-  return protocolError('a plain number in reply to a reserve or a stable');
+  if (intent === undefined || intent.kind === OP_KIND.settle) return undefined;
+  if (detail === undefined) return protocolError('a plain number in reply to a reserve or a stable');
+  return intent.kind === OP_KIND.stable && detail.recent === undefined ? noRecentError() : undefined;
 }
 
 /** Returns the errors by operation. Equal refusals share one, because an error costs far more than an operation. */

@@ -94,13 +94,14 @@ function readOutcome(_seq: bigint, _epoch: number, more: AnswerExtras | undefine
 export function stabilityOp(): FrameOp<StabilityResult> {
   const read: FrameOp<StabilityResult>['read'] = (latest, epoch, more) => {
     const detail = more?.detail;
+    assert(detail?.recent !== undefined, 'a frame rejects a stable number without its details');
     return {
       type: 'stability',
-      stable: detail?.kind === RESULT_KIND.stable ? detail.stable : undefined,
+      stable: detail.kind === RESULT_KIND.stable ? detail.stable : undefined,
       latest,
-      latestStableInMs: detail?.durationMs ?? Number.POSITIVE_INFINITY,
-      recent: detail?.recent,
-      token: detail?.token === 0n ? undefined : detail?.token,
+      latestStableInMs: detail.durationMs,
+      recent: detail.recent,
+      token: detail.token === 0n ? undefined : detail.token,
       epoch: epoch as Epoch,
     };
   };

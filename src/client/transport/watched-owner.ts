@@ -3,7 +3,7 @@ import { type Clock, inMicrotask, type Instant } from '../../base/clock.ts';
 import { SeqError } from '../../base/errors.ts';
 import { type Epoch, SEQ_MAX } from '../../model/ids.ts';
 import type { StabilityResult } from '../../model/operation.ts';
-import { RECENT_RANGES_MAX } from '../../model/recent.ts';
+import { noRecentError, RECENT_RANGES_MAX } from '../../model/recent.ts';
 import type { Channel, StreamError } from '../../rpc/client/channel.ts';
 import { afterReading, wasTooBusy } from '../../rpc/client/keepalive.ts';
 import { versionToWire } from '../../rpc/codec/model.ts';
@@ -288,14 +288,15 @@ export class WatchedOwner<Watch extends OwnerWatch> {
 function stabilityOf({ stable, latest, latestStableInMs, recent, token, epoch }: WatchEvent): StabilityResult {
   if (latest > SEQ_MAX || (stable ?? 0n) > latest)
     throw protocolError(`a watch must have stable <= latest <= 2^63-1, got ${stable} and ${latest}`);
-  if ((recent?.ranges.length ?? 0) > RECENT_RANGES_MAX)
-    throw protocolError(`a watch must have at most ${RECENT_RANGES_MAX} recent ranges, got ${recent?.ranges.length}`);
+  if (recent === undefined) throw noRecentError();
+  if (recent.ranges.length > RECENT_RANGES_MAX)
+    throw protocolError(`a watch must have at most ${RECENT_RANGES_MAX} recent ranges, got ${recent.ranges.length}`);
   return {
     type: 'stability',
     stable,
     latest,
     latestStableInMs,
-    recent: recent?.ranges,
+    recent: recent.ranges,
     token: token === 0n ? undefined : token,
     epoch: Number(epoch) as Epoch,
   };

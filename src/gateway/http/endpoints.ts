@@ -149,8 +149,7 @@ const OPERATION_SPECS: { readonly [Type in OperationType]: OperationSpec<Type> }
         },
         description:
           'The ranges of numbers that were reserved so recently that their records may be invisible, although they ' +
-          'were settled. For `leftMs`, let a cursor pass one only if the same read has returned its record. ' +
-          'Absent if the owner is older than 0.12.0.',
+          'were settled. For `leftMs`, let a cursor pass one only if the same read has returned its record.',
       },
       token: {
         ...fields.TOKEN_SCHEMA,
@@ -160,7 +159,7 @@ const OPERATION_SPECS: { readonly [Type in OperationType]: OperationSpec<Type> }
           'but only `stable` may be saved as the cursor.',
       },
     },
-    optionalInResponse: ['stable', 'recent', 'token'],
+    optionalInResponse: ['stable', 'token'],
     example: {
       ...READER_EXAMPLE,
       body: { after: '0', waitMs: 1_000 },
@@ -176,7 +175,7 @@ const OPERATION_SPECS: { readonly [Type in OperationType]: OperationSpec<Type> }
       ...optional('stable', stable),
       latest,
       latestStableInMs: Math.ceil(latestStableInMs),
-      ...optional('recent', recent),
+      recent,
       ...optional('token', token),
     }),
   },

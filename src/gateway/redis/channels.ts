@@ -3,7 +3,6 @@ import type { Target } from '../../client/routing/table.ts';
 import { higherOf } from '../../client/reading/stable-tracker.ts';
 import { parseUid } from '../../model/ids.ts';
 import { costOf, type Outcome } from '../../model/operation.ts';
-import { noRecentError } from '../../model/recent.ts';
 import type { StartObstacle } from '../../rpc/server/service.ts';
 import type { Backend, GatewayCall } from '../backend.ts';
 import { requireBackend } from '../port.ts';
@@ -171,8 +170,6 @@ export class Channels {
       if (state instanceof SeqError) return this.#fail(name, state);
       if (outage !== undefined && watches.isLive(target)) [outage, isDue] = [undefined, true];
       const { stable, latest, recent, token = lastToken } = state;
-      // The owner is upgraded soon, so the channel goes on.
-      if (withRecent !== undefined && recent === undefined) return this.#tellError(name, noRecentError('UNAVAILABLE'));
       const hasRisen = stable !== undefined && stable > upTo;
       upTo = higherOf(upTo, stable ?? 0n);
       // The token changes with each settle. Equal numbers say nothing: 101 may have been committed after 102.
@@ -181,7 +178,7 @@ export class Channels {
       const isNews = isDue || hasRisen;
       if (!(form === 'early' ? isNews || hasEarlyRecord : isNews && stable !== undefined)) return;
       isDue = false;
-      const ranges = withRecent && recent?.flatMap(({ first, last, leftMs }) => [first, last, leftMs]);
+      const ranges = withRecent && recent.flatMap(({ first, last, leftMs }) => [first, last, leftMs]);
       if (ranges) this.#tell(name, [upTo, latest, ...ranges].join(' '));
       else this.#tell(name, form === 'early' ? `${upTo} ${higherOf(upTo, latest)}` : `${upTo}`);
       // Time alone has raised the number. As the last message, it would say that the owner is back.

@@ -11,7 +11,6 @@ import {
   STABLE_WAIT_MAX_MS,
   type StabilityResult,
 } from '../../model/operation.ts';
-import { noRecentError } from '../../model/recent.ts';
 import type { Poll } from '../../service/long-poll.ts';
 import type { Backend, GatewayCall } from '../backend.ts';
 import { GatewayPoll } from '../polls.ts';
@@ -270,6 +269,5 @@ function rowsOf(
 
 /** An array with `first`, `last` and `leftMs` for each range. */
 function recentReply({ recent }: StabilityResult): Reply {
-  if (recent === undefined) return errorReply(noRecentError());
   return array(recent.map(({ first, last, leftMs }) => array([bulk(first), bulk(last), bulk(BigInt(leftMs))])));
 }

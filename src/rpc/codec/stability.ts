@@ -2,8 +2,8 @@ import type { RecentRange } from '../../model/recent.ts';
 import type { ErrorDetail } from '../gen/seqsvr/v1/common.ts';
 import type { RecentNumbers, WatchEvent } from '../gen/seqsvr/v1/seq.ts';
 
-export function recentToWire(ranges: readonly RecentRange[] | undefined): RecentNumbers | undefined {
-  return ranges && { ranges: [...ranges] };
+export function recentToWire(ranges: readonly RecentRange[]): RecentNumbers {
+  return { ranges: [...ranges] };
 }
 
 /** Returns the event that ends a watch. */

@@ -126,7 +126,7 @@ function versionOf({ routing }: wire.Assignment): Version {
 }
 
 function queryOf(since: Version | undefined, firstBlock: number): wire.WindowQuery {
-  return { since: since && versionToWire(since), firstBlock, knownLevel: NEWEST_LEVEL, acceptsLeaving: true };
+  return { since: since && versionToWire(since), firstBlock, knownLevel: NEWEST_LEVEL };
 }
 
 /** Throws PROTOCOL unless the blocks lie within the set and each window lies within one of them. */

@@ -94,7 +94,6 @@ export class Handshake {
       lane: streamType,
       ...self,
       knownLevel,
-      sharesMembers: true,
     };
   }
 

@@ -191,7 +191,8 @@ export class Traffic {
 
   async #readWithoutFeed(device: Device): Promise<void> {
     const rows = await this.#store.read(device.inbox, BigInt(device.cursor), 500);
-    this.#receive(device, { rows, cursor: rows.at(-1)?.seq ?? device.cursor, more: false });
+    const cursor = rows.at(-1)?.seq ?? device.cursor;
+    this.#receive(device, { rows, cursor, resume: cursor, more: false });
     await pause(100);
   }
 }

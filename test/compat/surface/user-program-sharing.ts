@@ -91,7 +91,7 @@ async function close(): Promise<void> {
 
 /** An application's test doubles have only the methods that it knows. */
 async function useDoubles(): Promise<void> {
-  const page = { rows: [{ seq: 1 }], cursor: '1', more: false };
+  const page = { rows: [{ seq: 1 }], cursor: '1', resume: 'r1', more: false };
   const plain: Pick<Feed<Message>, 'sync' | 'follow'> = {
     sync: () => Promise.resolve(page),
     async *follow() {

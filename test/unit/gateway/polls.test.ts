@@ -18,6 +18,7 @@ const stateOf = (latest: bigint, more: Partial<StabilityResult> = {}): Stability
   stable: latest,
   latest,
   latestStableInMs: 0,
+  recent: [],
   token: 1n,
   epoch: toEpoch(1),
   ...more,

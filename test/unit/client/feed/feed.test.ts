@@ -260,13 +260,12 @@ describe('client/feed', () => {
     expect(await feed.sync(a).catch((error: unknown) => error)).to.include({ code: 'TIMEOUT' });
   });
 
-  scenario('fails on a node that cannot name recent numbers, unless it trusts settles', async ({ a, write }) => {
+  scenario('rejects an answer that lacks the recent numbers', async ({ a, write }) => {
     owner.onRecent = () => undefined;
     await write(a, 'row');
     const feed = feedOf({ read });
     for (const call of [feed.sync(a), feed.follow(a).next()])
-      expect(await outcomeOf(call)).to.include('upgrade all servers and gateways to 0.12.0');
-    expect((await feedOf({ read, trustSettles: true }).sync(a)).cursor).to.equal('1');
+      expect(await outcomeOf(call)).to.include('without recent numbers');
   });
 
   scenario('lets a poll pass a gap after one wait, although the owner keeps naming all numbers', async (scene) => {

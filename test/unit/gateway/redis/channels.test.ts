@@ -37,7 +37,7 @@ describe('subscriptions on the Redis port', () => {
 
   function tell(counter: unknown, stable: bigint | undefined, latest = stable ?? 0n, token = 1n): void {
     const state = { type: 'stability', stable, latest, token, latestStableInMs: 60_000, epoch: toEpoch(1) } as const;
-    watches.get(counter)!.onStability(state);
+    watches.get(counter)!.onStability({ ...state, recent: [] });
   }
 
   /** Sends commands, and returns what has arrived up to the answer to a PING, each item joined by spaces. */
@@ -55,12 +55,10 @@ describe('subscriptions on the Redis port', () => {
   }
   const isMark = (value: unknown): boolean => String(value).endsWith('-mark');
 
-  it('adds the recent numbers on request, with the time that is left, or says that the owner names none', async () => {
+  it('adds the recent numbers on request, with the time that is left', async () => {
     const { redis } = await open();
     const state = { type: 'stability', stable: 5n, latest: 6n, latestStableInMs: 60_000, epoch: toEpoch(1) } as const;
     await heard(redis, 'SUBSCRIBE early+recent:uid:7');
-    watches.get(7n)!.onStability(state);
-    expect((await heard(redis)).join()).to.match(/early\+recent:uid:7 error UNAVAILABLE .*upgrade all servers/);
     const recent = [
       { first: 1n, last: 2n, leftMs: 100 },
       { first: 4n, last: 6n, leftMs: 900 },

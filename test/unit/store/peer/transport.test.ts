@@ -49,7 +49,6 @@ describe('peer transport', () => {
           toNodeUuid: uuidOf(1),
           name: nameOf(2),
           knownLevel: 3,
-          sharesMembers: true,
         }),
       });
       stream.write(messagesFrame(heartbeat(1, 2)));

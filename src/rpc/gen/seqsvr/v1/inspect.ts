@@ -63,7 +63,7 @@ export interface ExplainCounterResponse {
   takeoverAgoMs?:
     | number
     | undefined;
-  /** How far back this node knows the counter's delays, at most ten minutes. Absent before release 0.12.0. */
+  /** How far back this node knows the counter's delays, at most ten minutes. */
   knownForMs?:
     | number
     | undefined;

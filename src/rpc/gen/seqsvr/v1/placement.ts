@@ -247,8 +247,6 @@ export interface RebalanceRequest {
   isDryRun: boolean;
   /** The requester and the reason, for the audit trail. */
   reason: string;
-  /** If true, the response also lists the moves of key sections. They move in either case. */
-  listsKeys?: boolean | undefined;
 }
 
 export interface RebalanceResponse {
@@ -1886,7 +1884,7 @@ export const MoveSectionsResponse: MessageFns<MoveSectionsResponse> = {
 };
 
 function createBaseRebalanceRequest(): RebalanceRequest {
-  return { isDryRun: false, reason: "", listsKeys: undefined };
+  return { isDryRun: false, reason: "" };
 }
 
 export const RebalanceRequest: MessageFns<RebalanceRequest> = {
@@ -1896,9 +1894,6 @@ export const RebalanceRequest: MessageFns<RebalanceRequest> = {
     }
     if (message.reason !== "") {
       writer.uint32(18).string(message.reason);
-    }
-    if (message.listsKeys !== undefined) {
-      writer.uint32(24).bool(message.listsKeys);
     }
     return writer;
   },
@@ -1930,14 +1925,6 @@ export const RebalanceRequest: MessageFns<RebalanceRequest> = {
             }
 
             message.reason = reader.string();
-            continue;
-          }
-          case 3: {
-            if (tag !== 24) {
-              break;
-            }
-
-            message.listsKeys = reader.bool();
             continue;
           }
         }

@@ -154,11 +154,7 @@ export interface Hello {
   /** The sender's name in its configuration. */
   name: string;
   /** The highest cluster level that the sender supports. */
-  knownLevel?:
-    | number
-    | undefined;
-  /** Whether the sender replies to a MemberQuery. */
-  sharesMembers?: boolean | undefined;
+  knownLevel?: number | undefined;
 }
 
 /** Notifies the receiver that it was removed from the cluster. It stops, and its data directory can never rejoin. */
@@ -798,7 +794,6 @@ function createBaseHello(): Hello {
     address: "",
     name: "",
     knownLevel: undefined,
-    sharesMembers: undefined,
   };
 }
 
@@ -839,9 +834,6 @@ export const Hello: MessageFns<Hello> = {
     }
     if (message.knownLevel !== undefined) {
       writer.uint32(96).uint32(message.knownLevel);
-    }
-    if (message.sharesMembers !== undefined) {
-      writer.uint32(104).bool(message.sharesMembers);
     }
     return writer;
   },
@@ -953,14 +945,6 @@ export const Hello: MessageFns<Hello> = {
             }
 
             message.knownLevel = reader.uint32();
-            continue;
-          }
-          case 13: {
-            if (tag !== 104) {
-              break;
-            }
-
-            message.sharesMembers = reader.bool();
             continue;
           }
         }

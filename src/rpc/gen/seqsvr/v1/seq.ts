@@ -439,7 +439,7 @@ export interface StableResponse {
   error?:
     | ErrorDetail
     | undefined;
-  /** The recent numbers up to `latest`. Absent only if the node is older than 0.12.0. */
+  /** The recent numbers up to `latest`. A reader must reject an answer that lacks this field. */
   recent?: RecentNumbers | undefined;
 }
 
@@ -742,7 +742,7 @@ export interface OpsReply {
   tokens: bigint[];
   /**
    * For each result, the number of values in `recents` up to and including its own. Empty if no result has the kind 5
-   * or 6, or if the node is older than 0.12.0.
+   * or 6.
    */
   recentEnds: number[];
   /** The ranges of StableResponse.recent of all results, with three values for each: `first`, `last` and `left_ms`. */

@@ -183,11 +183,7 @@ export interface WindowQuery {
   /** The first block to consider. Not 0 only in a Load that continues a page. */
   firstBlock: number;
   /** The highest cluster level that the caller supports. Below 3, it receives no window that has own ceilings. */
-  knownLevel?:
-    | number
-    | undefined;
-  /** The caller understands WindowPage.leaving. */
-  acceptsLeaving?: boolean | undefined;
+  knownLevel?: number | undefined;
 }
 
 /** Says which part of the caller's windows an Assignment replaces. */
@@ -200,7 +196,7 @@ export interface WindowPage {
   blocks: number[];
   /** The block at which a Load continues, because this page is full. 0: the page reaches the end of the set. */
   nextBlock: number;
-  /** Further changed blocks, whose windows are not sent again. Empty unless the query has accepts_leaving. */
+  /** Further changed blocks, whose windows are not sent again. */
   leaving: LeavingBlock[];
 }
 
@@ -1275,7 +1271,7 @@ export const Assignment: MessageFns<Assignment> = {
 };
 
 function createBaseWindowQuery(): WindowQuery {
-  return { since: undefined, firstBlock: 0, knownLevel: undefined, acceptsLeaving: undefined };
+  return { since: undefined, firstBlock: 0, knownLevel: undefined };
 }
 
 export const WindowQuery: MessageFns<WindowQuery> = {
@@ -1288,9 +1284,6 @@ export const WindowQuery: MessageFns<WindowQuery> = {
     }
     if (message.knownLevel !== undefined) {
       writer.uint32(24).uint32(message.knownLevel);
-    }
-    if (message.acceptsLeaving !== undefined) {
-      writer.uint32(32).bool(message.acceptsLeaving);
     }
     return writer;
   },
@@ -1330,14 +1323,6 @@ export const WindowQuery: MessageFns<WindowQuery> = {
             }
 
             message.knownLevel = reader.uint32();
-            continue;
-          }
-          case 4: {
-            if (tag !== 32) {
-              break;
-            }
-
-            message.acceptsLeaving = reader.bool();
             continue;
           }
         }
