@@ -1,5 +1,5 @@
 import type { Page } from './inbox.ts';
-import type { Message } from './store.ts';
+import type { Message } from './database.ts';
 
 /** One device of a user, in Node or in a browser tab. It needs only its own `resume` for the next sync. */
 export class Device {

@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type Page as FeedPage, positionOf, RolledBack, type SeqClient, SeqError } from 'seqsvr/client';
-import type { Draft, Message, Store } from './store.ts';
+import type { Draft, Message, Store } from './database.ts';
 
 const PAGE_SIZE = 100;
 const LONG_POLL_MS = 20_000;

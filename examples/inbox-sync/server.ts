@@ -8,9 +8,9 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { SeqClient, SeqError } from 'seqsvr/client';
 import { toJson } from './device.ts';
 import { PING_EVERY_MS, serveEventSource } from './event-source.ts';
-import { openFolder } from './folder-store.ts';
+import { openFolder } from './folder-database.ts';
 import { cursorIn, type Inboxes, inboxesOf, type Page, plainInboxesOf } from './inbox.ts';
-import { type Draft, IdConflict, openPostgres, type Store, UnknownMessage } from './store.ts';
+import { type Draft, IdConflict, openPostgres, type Store, UnknownMessage } from './database.ts';
 
 /** Longer than the takeover of a dead AllocSvr's sections. */
 const CALL_TIMEOUT_MS = 10_000;

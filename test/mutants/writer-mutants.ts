@@ -304,7 +304,7 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
   }),
   mutant('client-store-generator-is-done', {
     rule: 'work that has not run is not done',
-    file: 'client/writing/store-result.ts',
+    file: 'client/writing/save-result.ts',
     from: 'kind === undefined',
     to: 'true',
     test: ['client/writing/writer.test.ts', 'if it returns a generator'],

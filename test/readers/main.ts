@@ -87,7 +87,7 @@ const PARTS: Readonly<Record<string, Part>> = {
   }),
   sends: compareSends,
   feeds: () => runClientSuite('feed-cost'),
-  stores: () => runClientSuite('store-sends'),
+  stores: () => runClientSuite('database-sends'),
   chat: compareChats,
   cost: measureCost,
 };

@@ -172,7 +172,7 @@ export const RELEASE: readonly Stage[] = [
   },
   LIVE,
   CLIENTS,
-  { name: 'stores', serial: timed(clientsJob, { stores: 3.3 }) },
+  { name: 'databases', serial: timed(clientsJob, { databases: 3.3 }) },
   {
     name: 'kubernetes',
     waiting: [

@@ -71,7 +71,7 @@ const STAGES: readonly Stage[] = [
       'identity --only Java': [4, 1],
     }),
   },
-  { name: 'stores', serial: timed(clientsJob, { 'store-sends': 4 }) },
+  { name: 'databases', serial: timed(clientsJob, { 'database-sends': 4 }) },
   {
     name: 'kubernetes',
     waiting: shards('kubernetes', 12, {

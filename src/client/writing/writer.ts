@@ -19,8 +19,8 @@ import {
 } from '../options.ts';
 import { showTarget, type Target } from '../routing/table.ts';
 import { outcomeOf, Scopes, type WorkOutcome, type WriteScope } from './scope.ts';
-import { StoreDeadline } from './store-deadline.ts';
-import { pendingWorkOf } from './store-result.ts';
+import { StoreDeadline } from './save-deadline.ts';
+import { pendingWorkOf } from './save-result.ts';
 import { type FrameOp, type Grant, reserveOp, settleOp, type SettleOutcome } from '../transport/operations.ts';
 import { checkVisible, type StoredRecord } from './visibility.ts';
 import { type StoreTime, WatchedWrite } from './work-attempt.ts';

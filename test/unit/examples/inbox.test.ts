@@ -4,7 +4,7 @@ import { MemorySeqServer } from 'seqsvr/testing';
 import { findProblems } from '../../../examples/inbox-sync/check.ts';
 import { Device, parsePage, toJson } from '../../../examples/inbox-sync/device.ts';
 import { inboxesOf } from '../../../examples/inbox-sync/inbox.ts';
-import type { Message, Store } from '../../../examples/inbox-sync/store.ts';
+import type { Message, Store } from '../../../examples/inbox-sync/database.ts';
 import { violation } from '../../harness/violation.ts';
 import '../../harness/built-package.ts';
 

@@ -2,7 +2,7 @@ import { randomUUID } from 'node:crypto';
 import { existsSync, linkSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { RolledBack } from 'seqsvr/client';
-import { type Draft, IdConflict, type Message, type Store, UnknownMessage } from './store.ts';
+import { type Draft, IdConflict, type Message, type Store, UnknownMessage } from './database.ts';
 
 /** One transaction. `seqs` has the number for each uid. */
 interface Commit extends Draft {

@@ -177,7 +177,7 @@ export class StoreServers {
 /** Downloads Cassandra's jars. Throws if its Java, Maven or the registry is absent. */
 export async function fetchCassandra(): Promise<void> {
   if (!existsSync(CASSANDRA_JAVA)) throw new Error('openjdk-17-jre-headless is not installed');
-  const pom = join(HERE, 'stores/pom.xml');
+  const pom = join(HERE, 'databases/pom.xml');
   await installOnce(CASSANDRA_FOLDER, [pom], async () => {
     const output = `-Dmdep.outputFile=${join(CASSANDRA_FOLDER, 'class-path')}`;
     await run(['mvn', '-B', '-q', '-f', pom, MAVEN_CLASS_PATH, output], { limitMs: FETCH_LIMIT_MS });

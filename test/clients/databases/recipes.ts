@@ -15,7 +15,7 @@ const COMPILER_OPTIONS = { target: 'es2023', module: 'nodenext', types: ['node']
 
 /** Installs the drivers, copies the recipes out of the manual, checks their types and compiles them. */
 export async function buildStoreRecipes(): Promise<void> {
-  const pins = join(HERE, 'stores/package.json');
+  const pins = join(HERE, 'databases/package.json');
   await installNodePackages(STORES_FOLDER, pins);
   await installOnce(RECIPES, [PAGE, pins], async () => {
     for (const { language, text } of blocksOf(readFileSync(PAGE, 'utf8')))

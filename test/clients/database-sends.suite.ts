@@ -10,9 +10,9 @@ import { cpuMicrosOf } from '../harness/processes/process-figures.ts';
 import { skip } from '../harness/skip.ts';
 import { until } from '../harness/until.ts';
 import { findMongod } from './stacks/mongod.ts';
-import { buildStoreRecipes, importRecipe } from './stores/recipes.ts';
-import { cassandraWays, mongoDbWays, type Way } from './stores/send-ways.ts';
-import { fetchCassandra, StoreServers } from './stores/servers.ts';
+import { buildStoreRecipes, importRecipe } from './databases/recipes.ts';
+import { cassandraWays, mongoDbWays, type Way } from './databases/send-ways.ts';
+import { fetchCassandra, StoreServers } from './databases/servers.ts';
 import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const LIMIT_MS = 900_000;

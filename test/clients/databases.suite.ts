@@ -14,9 +14,9 @@ import { java, javaCommand } from './languages/java.ts';
 import { prepare } from './languages/language.ts';
 import { buildCassandraInboxes, python } from './languages/python.ts';
 import { findMongod } from './stacks/mongod.ts';
-import { buildStoreRecipes, importRecipe, loadDriver } from './stores/recipes.ts';
-import { fetchCassandra, StoreServers } from './stores/servers.ts';
-import { type Inboxes, type Row, type Store, Traffic } from './stores/traffic.ts';
+import { buildStoreRecipes, importRecipe, loadDriver } from './databases/recipes.ts';
+import { fetchCassandra, StoreServers } from './databases/servers.ts';
+import { type Inboxes, type Row, type Store, Traffic } from './databases/traffic.ts';
 import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const LIMIT_MS = 900_000;
