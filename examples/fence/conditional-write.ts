@@ -13,7 +13,7 @@ export interface Feed {
   readonly entries: readonly Entry[];
 }
 
-/** One item in a store with compare-and-set, such as an object with an ETag. */
+/** One item in a database with compare-and-set, such as an object with an ETag. */
 export interface FeedItem<Version> {
   /** A strongly consistent read. A missing item reads as mark 0 without entries. */
   get(): Promise<{ readonly feed: Feed; readonly version: Version }>;

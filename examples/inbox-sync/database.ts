@@ -33,8 +33,8 @@ interface Recipients {
 }
 
 /** The messages of all users, shared by all servers. */
-export interface Store {
-  /** Differs between two stores, so that a device notices when the messages that it has are gone. */
+export interface Database {
+  /** Differs between two databases, so that a device notices when the messages that it has are gone. */
   readonly id: string;
   /** The access check. Returns the uid as the database stores it, or `undefined` if that inbox may not be read. */
   inboxOf(uid: bigint): Promise<bigint | undefined>;
@@ -43,7 +43,7 @@ export interface Store {
    * nothing.
    */
   put(draft: Draft, to: Recipients): Promise<void>;
-  /** Calls the procedure of the mark, if the store has one. */
+  /** Calls the procedure of the mark, if the database has one. */
   readonly raiseMarks?: (batch: string) => Promise<string>;
   /** Returns the first `limit` messages above `after`, in the order of `seq`. */
   read(uid: bigint, page: { readonly after: bigint; readonly limit: number }): Promise<Message[]>;
@@ -87,7 +87,7 @@ const SELECT = `SELECT id, type, COALESCE(edited_text, text) AS text, seq, place
 
 type Row = Pick<Message, 'id' | 'type' | 'text'> & Record<'seq' | 'place', string> & { version: string | null };
 
-export async function openPostgres(connectionString: string, { hasMark = false } = {}): Promise<Store> {
+export async function openPostgres(connectionString: string, { hasMark = false } = {}): Promise<Database> {
   const { Pool } = await import('pg');
   // The database ends a slow statement, and the driver gives up on a lost reply a second later.
   const timeouts = { connectionTimeoutMillis: QUERY_TIMEOUT_MS, query_timeout: QUERY_TIMEOUT_MS + 1_000 };
@@ -96,9 +96,9 @@ export async function openPostgres(connectionString: string, { hasMark = false }
   pool.on('error', warn).on('connect', (db) => db.on('error', warn));
   await pool.query(SCHEMA);
   if (hasMark) await installMark(pool);
-  const { rows: stores } = await pool.query('SELECT id FROM inbox_store');
+  const { rows: identities } = await pool.query('SELECT id FROM inbox_store');
   return {
-    id: stores[0].id,
+    id: identities[0].id,
     ...(hasMark && { raiseMarks: (batch: string) => raiseMarks(pool, batch) }),
     async inboxOf(uid) {
       // This example registers and trusts everyone. Check the request's session here.

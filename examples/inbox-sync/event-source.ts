@@ -11,7 +11,7 @@ export const PING_EVERY_MS = 15_000;
 interface Stream {
   /** The `resume` as the browser sent it. */
   readonly lastId: string;
-  readonly storeId: string;
+  readonly databaseId: string;
   readonly push: (after: string) => AsyncIterable<Page>;
   /** Aborted when the connection closes. */
   readonly signal: AbortSignal;
@@ -20,13 +20,13 @@ interface Stream {
 /** Streams pages to a browser's EventSource. It cannot read a status, so resets and failures are events too. */
 export async function serveEventSource(
   response: ServerResponse,
-  { lastId, storeId, push, signal }: Stream,
+  { lastId, databaseId, push, signal }: Stream,
 ): Promise<void> {
   const isWellFormed = cursorIn(lastId) !== undefined;
   let resume = isWellFormed ? lastId : '0';
 
   /** The browser resumes from the id, so that is the page's `resume` and NEVER the number of a message. */
-  function send(event: 'store' | 'message' | 'reset' | 'ping' | 'failure', data: object = {}): boolean {
+  function send(event: 'database' | 'message' | 'reset' | 'ping' | 'failure', data: object = {}): boolean {
     return response.write(`event: ${event}\nid: ${resume}\ndata: ${toJson(data)}\n\n`);
   }
 
@@ -39,7 +39,7 @@ export async function serveEventSource(
 
   response.writeHead(200, { 'content-type': 'text/event-stream', 'cache-control': 'no-store' });
   response.write(`retry: ${RECONNECT_AFTER_MS}\n`);
-  send('store', { storeId });
+  send('database', { databaseId });
   if (!isWellFormed) send('reset');
   const pings = setInterval(() => send('ping'), PING_EVERY_MS);
   try {

@@ -2,7 +2,7 @@ import { randomUUID } from 'node:crypto';
 import { existsSync, linkSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { RolledBack } from 'seqsvr/client';
-import { type Draft, IdConflict, type Message, type Store, UnknownMessage } from './database.ts';
+import { type Draft, IdConflict, type Message, type Database, UnknownMessage } from './database.ts';
 
 /** One transaction. `seqs` has the number for each uid. */
 interface Commit extends Draft {
@@ -15,7 +15,7 @@ type Content = Pick<Message, 'type' | 'text' | 'version'>;
  * Lets the demo run without a database. A transaction is one file, which a rename commits. A hard link for each
  * recipient marks the first attempt. It survives kill -9, but not a power cut, because nothing is synced.
  */
-export function openFolder(root: string): Store {
+export function openFolder(root: string): Database {
   const commits = new Map<string, Commit>();
   const load = (name: string): Commit => {
     const commit = commits.get(name) ?? (JSON.parse(readFileSync(join(root, name), 'utf8')) as Commit);

@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type Page as FeedPage, positionOf, RolledBack, type SeqClient, SeqError } from 'seqsvr/client';
-import type { Draft, Message, Store } from './database.ts';
+import type { Draft, Message, Database } from './database.ts';
 
 const PAGE_SIZE = 100;
 const LONG_POLL_MS = 20_000;
@@ -30,11 +30,11 @@ export interface Inboxes {
 }
 
 /** Inboxes that miss nothing. */
-export function inboxesOf(client: SeqClient, store: Store): Inboxes {
+export function inboxesOf(client: SeqClient, database: Database): Inboxes {
   const feed = client.feed({
     shared: true, // Remove this under row-level security, or if read depends on who asks.
-    read: (uid: bigint, after, limit) => store.read(uid, { after, limit }),
-    raiseMarks: store.raiseMarks,
+    read: (uid: bigint, after, limit) => database.read(uid, { after, limit }),
+    raiseMarks: database.raiseMarks,
     counter: (uid) => client.uid(uid),
     pageSize: PAGE_SIZE,
   });
@@ -42,7 +42,7 @@ export function inboxesOf(client: SeqClient, store: Store): Inboxes {
   return {
     send(uids, draft) {
       const counters = uids.map((uid) => client.uid(uid));
-      return client.writeMany(counters, (seqs) => store.put(draft, { uids, seqs }), { repeatable: true });
+      return client.writeMany(counters, (seqs) => database.put(draft, { uids, seqs }), { repeatable: true });
     },
     async sync(uid, after, signal) {
       return pageOf(await feed.sync(uid, after, { waitMs: LONG_POLL_MS, signal }));
@@ -69,11 +69,11 @@ export function cursorIn(after: string): bigint | undefined {
 }
 
 /** The obvious inboxes, which LOSE messages: if 102 is stored before 101, a cursor passes 101 for good. */
-export function plainInboxesOf(client: SeqClient, store: Store): Inboxes {
+export function plainInboxesOf(client: SeqClient, database: Database): Inboxes {
   async function sync(uid: bigint, resume: string): Promise<Page> {
     const after = BigInt(positionOf(resume));
     await sleep(PLAIN_POLL_EVERY_MS);
-    const messages = await store.read(uid, { after, limit: PAGE_SIZE });
+    const messages = await database.read(uid, { after, limit: PAGE_SIZE });
     const cursor = messages.at(-1)?.seq ?? after;
     return { messages, cursor, resume: String(cursor) };
   }
@@ -81,7 +81,7 @@ export function plainInboxesOf(client: SeqClient, store: Store): Inboxes {
   return {
     async send(uids, draft) {
       const seqs = await Promise.all(uids.map((uid) => client.next(uid)));
-      await store
+      await database
         .put(draft, { uids, seqs })
         .catch((error: unknown) => Promise.reject(error instanceof RolledBack ? error.cause : error));
       return seqs;

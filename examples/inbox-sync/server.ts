@@ -10,7 +10,7 @@ import { toJson } from './device.ts';
 import { PING_EVERY_MS, serveEventSource } from './event-source.ts';
 import { openFolder } from './folder-database.ts';
 import { cursorIn, type Inboxes, inboxesOf, type Page, plainInboxesOf } from './inbox.ts';
-import { type Draft, IdConflict, openPostgres, type Store, UnknownMessage } from './database.ts';
+import { type Draft, IdConflict, openPostgres, type Database, UnknownMessage } from './database.ts';
 
 /** Longer than the takeover of a dead AllocSvr's sections. */
 const CALL_TIMEOUT_MS = 10_000;
@@ -50,12 +50,12 @@ async function serve({ endpoints, location, isPlain, hasMark, port = 0 }: Server
   const client = await SeqClient.connect({ endpoints, timeoutMs: CALL_TIMEOUT_MS });
   const opened =
     'postgres' in location ? await openPostgres(location.postgres, { hasMark }) : openFolder(location.folder);
-  const store = isInDemo ? delayed(opened) : opened;
-  const inboxes = (isPlain ? plainInboxesOf : inboxesOf)(client, store);
+  const database = isInDemo ? delayed(opened) : opened;
+  const inboxes = (isPlain ? plainInboxesOf : inboxesOf)(client, database);
   const server = createServer((request, response) => {
     // Without this header, a browser keeps even a 410.
     response.setHeader('cache-control', 'no-store');
-    handle(request, response, { inboxes, store }).catch((error: unknown) => {
+    handle(request, response, { inboxes, database }).catch((error: unknown) => {
       if (statusOf(error) === 500) console.error(error);
       if (response.headersSent) response.destroy();
       else reply(response, statusOf(error), { error: String(error) });
@@ -67,7 +67,7 @@ async function serve({ endpoints, location, isPlain, hasMark, port = 0 }: Server
     await Promise.race([once(server.close(), 'close'), sleep(STOP_WITHIN_MS)]);
     // Close the client BEFORE the database: running writes commit and settle, so that no reader waits for them.
     await client.close();
-    await store.close();
+    await database.close();
     process.exit();
   };
   process.once('SIGTERM', () => void shutDown());
@@ -82,7 +82,7 @@ class Forbidden extends Error {}
 async function handle(
   request: IncomingMessage,
   response: ServerResponse,
-  { inboxes, store }: { inboxes: Inboxes; store: Store },
+  { inboxes, database }: { inboxes: Inboxes; database: Database },
 ): Promise<void> {
   const line = `${request.method} ${request.url}`;
   const file = FILES[line.replace(/\?.*/, '')];
@@ -117,11 +117,11 @@ async function handle(
   const closed = new AbortController();
   const { signal } = closed;
   response.on('close', () => closed.abort());
-  const uid = await store.inboxOf(BigInt(named));
+  const uid = await database.inboxOf(BigInt(named));
   if (uid === undefined) return reply(response, 403, { error: FORBIDDEN });
   // The access may end while the device waits.
   const checked = async (page: Page): Promise<Page> => {
-    if (page.messages.length > 0 && (await store.inboxOf(uid)) === undefined) throw new Forbidden(FORBIDDEN);
+    if (page.messages.length > 0 && (await database.inboxOf(uid)) === undefined) throw new Forbidden(FORBIDDEN);
     return page;
   };
   const push = async function* (resume: string): AsyncIterable<Page> {
@@ -130,7 +130,7 @@ async function handle(
   if (resource === 'events' && request.headers.accept?.includes('text/event-stream') === true) {
     // EventSource reconnects to its original URL, so the header is newer than `after`.
     const lastId = String(request.headers['last-event-id'] ?? after);
-    return serveEventSource(response, { lastId, storeId: store.id, signal, push });
+    return serveEventSource(response, { lastId, databaseId: database.id, signal, push });
   }
   const cursor = cursorIn(after);
   if (cursor === undefined) return reply(response, 400, { error: 'after must be the resume of a page' });
@@ -172,8 +172,11 @@ function reply(response: ServerResponse, status: number, body: object): void {
   response.writeHead(status, { 'content-type': 'application/json' }).end(toJson(body));
 }
 
-function delayed(store: Store): Store {
-  return { ...store, put: (draft, to) => sleep(Math.random() * INSERT_DELAY_MAX_MS).then(() => store.put(draft, to)) };
+function delayed(database: Database): Database {
+  return {
+    ...database,
+    put: (draft, to) => sleep(Math.random() * INSERT_DELAY_MAX_MS).then(() => database.put(draft, to)),
+  };
 }
 
 if (isInDemo) {

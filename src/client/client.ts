@@ -226,22 +226,18 @@ export class SeqClient {
 
   /**
    * Does Counter.write() for one transaction that stores a record for each of 1 to 1,000 counters, in two round trips
-   * to each owner. `store` gets the numbers in the order of `counters`, and the call resolves with the final ones. A
-   * uid or key that is listed twice gets one number. If any number cannot be reserved, `store` does not run and all are
+   * to each owner. `save` gets the numbers in the order of `counters`, and the call resolves with the final ones. A
+   * uid or key that is listed twice gets one number. If any number cannot be reserved, `save` does not run and all are
    * freed.
    *
-   * With `repeatable`, `store` runs AGAIN with higher numbers for the late counters and the same for the others, so it
+   * With `repeatable`, `save` runs AGAIN with higher numbers for the late counters and the same for the others, so it
    * must upsert by counter and record id. Two transactions may be in a different order in different counters. Rejects
    * with RESOURCE_EXHAUSTED if the client would be writing more than 20,000 counters at once.
    */
-  async writeMany(
-    counters: readonly Counter[],
-    store: StoreRecords,
-    options: WriteManyOptions = {},
-  ): Promise<bigint[]> {
+  async writeMany(counters: readonly Counter[], save: StoreRecords, options: WriteManyOptions = {}): Promise<bigint[]> {
     const { others = {} } = splitWriteOptions(options);
     parseCallOptions(others, this.#core.config);
-    return this.#core.writer.writeMany(targetsOf(counters), store, options);
+    return this.#core.writer.writeMany(targetsOf(counters), save, options);
   }
 
   /**
@@ -250,7 +246,7 @@ export class SeqClient {
    *
    * Before the commit it awaits running writes, and calls `tx.flush()` if that exists. It rolls back with Expired if a
    * number has under a tenth of its time left. Once `work` has failed, its writes reject with ABORTED instead of
-   * storing. After a rollback the numbers are freed, and the call rejects with the error of `work`. After a failed
+   * saving. After a rollback the numbers are freed, and the call rejects with the error of `work`. After a failed
    * COMMIT or ROLLBACK, readers wait for the write timeout, except after SQLSTATE 40001 or 40P01.
    *
    * If the COMMIT itself was late, the call rejects with a LateCommit: do NOT repeat the transaction then. It rejects
@@ -417,7 +413,7 @@ export class SeqClient {
 
   /**
    * Rejects all calls in flight with CLOSED, ends all follows and watches, and aborts the signal of each running
-   * `store`. It then waits up to 5 s for those writes and for scopes that hold numbers, settles those that finish, so
+   * `save`. It then waits up to 5 s for those writes and for scopes that hold numbers, settles those that finish, so
    * that no reader stalls, and closes the connections. A running transaction cannot write any more, so call it after
    * your requests have ended. Idempotent.
    */

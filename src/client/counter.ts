@@ -46,7 +46,7 @@ export interface Stability {
  * The counter of one uid or key. It is a cheap handle without state, so there is no need to keep it. Its methods reject
  * with a SeqError, like those of SeqClient.
  *
- * If readers ask for "everything above my cursor", store records with write() and read with SeqClient.feed(). A
+ * If readers ask for "everything above my cursor", save records with write() and read with SeqClient.feed(). A
  * reader that saves the highest number it has seen misses record 101 whenever record 102 is committed first.
  */
 export interface Counter {
@@ -65,26 +65,26 @@ export interface Counter {
   advance(to: bigint, options?: AdvanceOptions): Promise<bigint>;
 
   /**
-   * Allocates a number, lets `store` commit a record under it, and returns the number. No reader misses that record.
+   * Allocates a number, lets `save` commit a record under it, and returns the number. No reader misses that record.
    *
-   * `store` runs once. If the record took longer than the cluster's write timeout (10 s by default), the call rejects
+   * `save` runs once. If the record took longer than the cluster's write timeout (10 s by default), the call rejects
    * with a LateCommit, unless it is `repeatable`. It rejects with INVALID_ARGUMENT if the key has a UUID with capitals.
    *
-   * If `store` throws a RolledBack, the number is freed and the call rejects with its `cause`. If it throws anything
+   * If `save` throws a RolledBack, the number is freed and the call rejects with its `cause`. If it throws anything
    * else, the call rejects with that, and readers wait for the write timeout. After any rejection but that of a
    * rollback the record may exist without reaching readers: write it again. `timeoutMs` applies to each request, not to
-   * `store`. Once `store` has begun, `signal` only reaches `store`: a record that commits is settled, and the call
+   * `save`. Once `save` has begun, `signal` only reaches `save`: a record that commits is settled, and the call
    * resolves.
    *
-   * While most stores are late, the client limits how many run at once. A new write then waits up to 5 s or `timeoutMs`
-   * before it reserves, or rejects with RESOURCE_EXHAUSTED. If `store` returns a function, an iterator or an
+   * While most saves are late, the client limits how many run at once. A new write then waits up to 5 s or `timeoutMs`
+   * before it reserves, or rejects with RESOURCE_EXHAUSTED. If `save` returns a function, an iterator or an
    * observable, which nothing runs, the call rejects with INVALID_ARGUMENT.
    *
-   * If the transaction begins OUTSIDE `store`, SeqClient.transaction() settles the number after the commit, which feeds
-   * learn sooner, and which other readers need. There `store` is never limited. If it returns late, the call rejects
+   * If the transaction begins OUTSIDE `save`, SeqClient.transaction() settles the number after the commit, which feeds
+   * learn sooner, and which other readers need. There `save` is never limited. If it returns late, the call rejects
    * with TIMEOUT, so that the transaction can roll back.
    */
-  write(store: StoreRecord, options?: WriteOptions): Promise<bigint>;
+  write(save: StoreRecord, options?: WriteOptions): Promise<bigint>;
   /**
    * Returns how far a reader may read and save as its cursor; never less than `after`. Call it FIRST, then read
    * (after, result] from a view that holds everything committed so far, not from a lagging replica.
@@ -162,8 +162,8 @@ export class CounterHandle implements Counter {
     return advance(this.#host.calls, this.#target, to, options);
   }
 
-  write(store: StoreRecord, options?: WriteOptions): Promise<bigint> {
-    return this.#host.writer.write(this.#target, store, options);
+  write(save: StoreRecord, options?: WriteOptions): Promise<bigint> {
+    return this.#host.writer.write(this.#target, save, options);
   }
 
   async stable(options: StableOptions): Promise<bigint> {

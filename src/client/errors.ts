@@ -14,7 +14,7 @@ const ROLLED_BACK = Symbol.for('seqsvr.RolledBack');
 const EXPIRED = Symbol.for('seqsvr.Expired');
 
 /**
- * Thrown by the `store` of a write to say that nothing was or will be committed. The write frees its numbers, so that
+ * Thrown by the `save` of a write to say that nothing was or will be committed. The write frees its numbers, so that
  * readers need not wait, and rejects with `cause`. Throw it ONLY after your own ROLLBACK has succeeded, or before the
  * transaction began. A timeout or a lost connection during COMMIT is no rollback: readers could miss the record.
  */

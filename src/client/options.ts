@@ -116,19 +116,19 @@ export interface ScopeOptions {
 }
 
 /** What the options of Counter.write() and SeqClient.writeMany() share. */
-export interface StoreOptions extends ScopeOptions {
+export interface SaveOptions extends ScopeOptions {
   /**
-   * Declares that `store` is safe to run again, as an upsert by the record's own id is. A record that was committed
+   * Declares that `save` is safe to run again, as an upsert by the record's own id is. A record that was committed
    * late is then stored again under a higher number, and the write fails only after five late rounds. Default false.
    */
   readonly repeatable?: boolean | undefined;
 }
 
 /** The options of Counter.write(). */
-export interface WriteOptions extends UidCallOptions, StoreOptions {}
+export interface WriteOptions extends UidCallOptions, SaveOptions {}
 
 /** The options of SeqClient.writeMany(). */
-export interface WriteManyOptions extends CallOptions, StoreOptions {}
+export interface WriteManyOptions extends CallOptions, SaveOptions {}
 
 /** A cursor as databases return it: a bigint, a safe integer or a decimal string, in [0, 2^63-1]. */
 export type SeqLike = bigint | number | string;
@@ -332,7 +332,7 @@ export function parseScopeOptions(options: ScopeOptions): Scope | 'independent' 
   return 'independent';
 }
 
-/** Separates the StoreOptions from the options that every call has. Throws INVALID_ARGUMENT. */
+/** Separates the SaveOptions from the options that every call has. Throws INVALID_ARGUMENT. */
 export function splitWriteOptions(options: WriteOptions | undefined): {
   readonly choice?: Scope | 'independent' | undefined;
   readonly isRepeatable?: boolean;

@@ -10,9 +10,9 @@ import { cpuMicrosOf } from '../harness/processes/process-figures.ts';
 import { skip } from '../harness/skip.ts';
 import { until } from '../harness/until.ts';
 import { findMongod } from './stacks/mongod.ts';
-import { buildStoreRecipes, importRecipe } from './databases/recipes.ts';
+import { buildDatabaseRecipes, importRecipe } from './databases/recipes.ts';
 import { cassandraWays, mongoDbWays, type Way } from './databases/send-ways.ts';
-import { fetchCassandra, StoreServers } from './databases/servers.ts';
+import { fetchCassandra, DatabaseServers } from './databases/servers.ts';
 import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const LIMIT_MS = 900_000;
@@ -30,17 +30,17 @@ const WORKLOADS = [
 
 type Measure = (workload: (typeof WORKLOADS)[number], forMs: number) => Promise<{ rate: number; cpuMicros: number }>;
 
-describe('whole sends in other stores (long)', function () {
+describe('whole sends in other databases (long)', function () {
   this.timeout(LIMIT_MS);
   const rows: string[][] = [];
   let folder: string;
   let node: ServedNode | undefined;
   let client: SeqClient | undefined;
-  let servers: StoreServers;
+  let servers: DatabaseServers;
 
   before(async function () {
-    if (process.platform !== 'linux') skip(this, 'only Linux tells the CPU time of the stores');
-    await buildStoreRecipes();
+    if (process.platform !== 'linux') skip(this, 'only Linux tells the CPU time of the databases');
+    await buildDatabaseRecipes();
     folder = temporaryFolder();
     const port = await freeServePort();
     node = new ServedNode(['serve', '--data', join(folder, 'seqsvr'), '--port', String(port)]);
@@ -48,14 +48,14 @@ describe('whole sends in other stores (long)', function () {
     await until('seqsvr is ready', DELIVERY_LIMIT_MS, () => client!.next(1));
   });
 
-  beforeEach(() => void (servers = new StoreServers(folder)));
+  beforeEach(() => void (servers = new DatabaseServers(folder)));
   afterEach(() => servers.stop());
 
   after(async () => {
     await client?.close();
     await node?.stop();
     console.log(
-      `\nSends a second (the store's CPU time for a send, in µs), ` +
+      `\nSends a second (the database's CPU time for a send, in µs), ` +
         `medians of ${ROUND_COUNT} rounds, on Node ${process.versions.node}`,
     );
     console.log(markdownTable(['way', ...WORKLOADS.map(({ name }) => name)], rows));
@@ -75,7 +75,7 @@ describe('whole sends in other stores (long)', function () {
   });
 
   /** The ways take turns in each round, so that a change of the machine's speed affects them alike. */
-  async function compare(store: string, ways: Record<string, Way>): Promise<void> {
+  async function compare(database: string, ways: Record<string, Way>): Promise<void> {
     const stop = new AbortController();
     setMaxListeners(0, stop.signal);
     try {
@@ -92,7 +92,7 @@ describe('whole sends in other stores (long)', function () {
         const cells = results.map(
           (rounds) => `${median(rounds.map(({ rate }) => rate))} (${median(rounds.map(({ cpuMicros }) => cpuMicros))})`,
         );
-        rows.push([`${store}, ${name}`, ...cells]);
+        rows.push([`${database}, ${name}`, ...cells]);
       }
     } finally {
       stop.abort();

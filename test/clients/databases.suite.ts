@@ -14,9 +14,9 @@ import { java, javaCommand } from './languages/java.ts';
 import { prepare } from './languages/language.ts';
 import { buildCassandraInboxes, python } from './languages/python.ts';
 import { findMongod } from './stacks/mongod.ts';
-import { buildStoreRecipes, importRecipe, loadDriver } from './databases/recipes.ts';
-import { fetchCassandra, StoreServers } from './databases/servers.ts';
-import { type Inboxes, type Row, type Store, Traffic } from './databases/traffic.ts';
+import { buildDatabaseRecipes, importRecipe, loadDriver } from './databases/recipes.ts';
+import { fetchCassandra, DatabaseServers } from './databases/servers.ts';
+import { type Inboxes, type Row, type Database, Traffic } from './databases/traffic.ts';
 import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const LIMIT_MS = 900_000;
@@ -32,12 +32,12 @@ describe('the recipes of docs/stores.md (long)', function () {
   let port: number;
   let node: ServedNode | undefined;
   let client: SeqClient | undefined;
-  let servers: StoreServers;
-  let store: Store;
+  let servers: DatabaseServers;
+  let database: Database;
 
   before(async function () {
-    if (process.platform !== 'linux') skip(this, 'the stores need several loopback addresses');
-    await buildStoreRecipes();
+    if (process.platform !== 'linux') skip(this, 'the databases need several loopback addresses');
+    await buildDatabaseRecipes();
     [folder, port] = [temporaryFolder(), await freeServePort()];
     ({ client } = await importRecipe('seq', { SEQSVR_ENDPOINTS: `127.0.0.1:${port}` }));
     await startSeqsvr();
@@ -52,13 +52,13 @@ describe('the recipes of docs/stores.md (long)', function () {
     let recipe: Awaited<ReturnType<typeof importRecipe>>;
 
     before(async function () {
-      servers = new StoreServers(folder);
+      servers = new DatabaseServers(folder);
       await fetchCassandra().catch((error: unknown) =>
         skip(this, `Cassandra could not be fetched: ${messageOf(error)}`),
       );
       await servers.startCassandra({ count: 3 });
       recipe = await importRecipe('cassandra', servers.env);
-      store = await logStoreOf(recipe);
+      database = await logDatabaseOf(recipe);
     });
 
     after(async () => {
@@ -97,12 +97,12 @@ describe('the recipes of docs/stores.md (long)', function () {
     let recipe: Awaited<ReturnType<typeof importRecipe>>;
 
     before(async () => {
-      servers = new StoreServers(folder);
+      servers = new DatabaseServers(folder);
       await servers.startDynalite();
       recipe = await importRecipe('dynamodb', servers.env);
       await recipe.createTable();
-      store = { ...(await logStoreOf(recipe)), bodyLengthMax: 30_000 };
-      await until('the table is active', START_LIMIT_MS, () => store.read('any', 0n, 1));
+      database = { ...(await logDatabaseOf(recipe)), bodyLengthMax: 30_000 };
+      await until('the table is active', START_LIMIT_MS, () => database.read('any', 0n, 1));
     });
 
     after(async () => {
@@ -136,11 +136,11 @@ describe('the recipes of docs/stores.md (long)', function () {
     let recipe: Awaited<ReturnType<typeof importRecipe>>;
 
     before(async function () {
-      servers = new StoreServers(folder);
+      servers = new DatabaseServers(folder);
       await servers.startMongoDb(findMongod() ?? skip(this, 'MongoDB is not installed'), { count: 3 });
       recipe = await importRecipe('mongodb', servers.env);
       await until('the indexes exist', START_LIMIT_MS, () => recipe.createIndexes());
-      store = {
+      database = {
         inboxes: recipe.inboxes,
         read: async (id, after, limit) => (await recipe.readMany([{ id, after, limit }]))[0],
         apply: (copy, rows) => rows.forEach((row) => copy.set(row.id, row)),
@@ -196,12 +196,12 @@ describe('the recipes of docs/stores.md (long)', function () {
     it('send a new device 600 messages of 4 kB in pages of JSON', async () => {
       const inbox = randomUUID();
       for (let first = 0; first < 600; first += 20)
-        await Promise.all(times(20, (at) => store.inboxes.send([inbox], `m${first + at}`, 'x'.repeat(4_000))));
+        await Promise.all(times(20, (at) => database.inboxes.send([inbox], `m${first + at}`, 'x'.repeat(4_000))));
       expect((await copyOf(inbox)).size, violation('a device missed rows')).to.equal(600);
     });
 
     it('keep an edit and a deletion when a group message is sent again', async () => {
-      const { inboxes } = store;
+      const { inboxes } = database;
       const group = [randomUUID(), randomUUID()];
       const send = () => Promise.all(['edited', 'deleted'].map((id) => inboxes.send(group, id, 'draft')));
       await send();
@@ -217,13 +217,13 @@ describe('the recipes of docs/stores.md (long)', function () {
 
   function declareLogCases(logOf: () => object): void {
     it('erase the texts of deleted messages, and no others', async () => {
-      const [inbox, { inboxes }] = [randomUUID(), store];
+      const [inbox, { inboxes }] = [randomUUID(), database];
       for (const id of ['kept', 'secret'])
         await inboxes.send([inbox], id, `${id} 1`).then(() => inboxes.edit([inbox], id, `${id} 2`));
       await inboxes.delete([inbox], 'secret').then(() => inboxes.send([inbox], 'secret', 'secret 1'));
       const before = await copyOf(inbox);
       await (await importRecipe('erase')).eraseDeletedTexts(logOf(), inbox);
-      expect((await store.read(inbox, 0n, 10)).map(({ body }) => body)).to.deep.equal([
+      expect((await database.read(inbox, 0n, 10)).map(({ body }) => body)).to.deep.equal([
         'kept 1',
         'kept 2',
         '',
@@ -235,7 +235,7 @@ describe('the recipes of docs/stores.md (long)', function () {
     });
   }
 
-  async function logStoreOf({ inboxes, log }: { inboxes: Inboxes; log: Pick<Store, 'read'> }): Promise<Store> {
+  async function logDatabaseOf({ inboxes, log }: { inboxes: Inboxes; log: Pick<Database, 'read'> }): Promise<Database> {
     return { inboxes, read: log.read, apply: (await importRecipe('device')).applyOnDevice, bodyLengthMax: 100 };
   }
 
@@ -243,8 +243,8 @@ describe('the recipes of docs/stores.md (long)', function () {
     const copy = new Map<string, Row>();
     const last = await client!.key(inbox).stability();
     for (let cursor = '0'; BigInt(cursor) < last.latest;) {
-      const page = JSON.parse(JSON.stringify(await store.inboxes.feed.sync(inbox, cursor, { waitMs: 20_000 })));
-      store.apply(copy, page.rows);
+      const page = JSON.parse(JSON.stringify(await database.inboxes.feed.sync(inbox, cursor, { waitMs: 20_000 })));
+      database.apply(copy, page.rows);
       cursor = page.cursor;
     }
     return copy;
@@ -252,7 +252,7 @@ describe('the recipes of docs/stores.md (long)', function () {
 
   async function expectOwnNumbers(read: (inbox: string, after: bigint) => Promise<{ seq: unknown }[]>): Promise<void> {
     const inbox = randomUUID();
-    await store.inboxes.send([inbox], 'one', 'hello');
+    await database.inboxes.send([inbox], 'one', 'hello');
     const { rows } = await client!.feed({ read }).sync(inbox, 0, { waitMs: 20_000 });
     expect(rows.map(({ seq }) => typeof seq)).to.deep.equal(['object']);
   }
@@ -270,15 +270,15 @@ describe('the recipes of docs/stores.md (long)', function () {
     const lines = output.split('\n').map((line) => line.split(' '));
     for (const inbox of inboxes) {
       const copy = new Map(lines.filter(([owner]) => owner === inbox).map(([, id, seq]) => [id, seq]));
-      const table = new Map((await store.read(inbox, 0n, 1_000)).map(({ id, seq }) => [id, seq]));
+      const table = new Map((await database.read(inbox, 0n, 1_000)).map(({ id, seq }) => [id, seq]));
       expect(table.size).to.equal(writerCount * sendCount + 1);
       expect(copy, violation('a device differs from the table')).to.deep.equal(table);
     }
   }
 
-  /** Pauses one node of the store, and later kills seqsvr. */
+  /** Pauses one node of the database, and later kills seqsvr. */
   async function runFaults(disturb: (traffic: Traffic) => void, victim: () => Promise<number>): Promise<void> {
-    const traffic = new Traffic(store);
+    const traffic = new Traffic(database);
     disturb(traffic);
     await traffic.run(async () => {
       const pid = await pause(CALM_MS).then(victim);

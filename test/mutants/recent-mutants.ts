@@ -38,6 +38,6 @@ export const RECENT_MUTANTS: readonly Mutant[] = [
     file: 'client/feed/scan.ts',
     from: 'this.terms.recent.some(',
     to: '[].some(',
-    test: [FEED_TEST, 'fills its pages from a store that cuts its results'],
+    test: [FEED_TEST, 'fills its pages from a database that cuts its results'],
   }),
 ];

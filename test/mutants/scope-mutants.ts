@@ -33,16 +33,16 @@ export const SCOPE_MUTANTS: readonly Mutant[] = [
   mutant('client-scope-settles-after-an-error', {
     rule: 'the numbers of a failed scope expire',
     file: 'client/writing/scope.ts',
-    from: 'this.#failure ?? stored',
-    to: 'stored',
+    from: 'this.#failure ?? saved',
+    to: 'saved',
     test: ['client/writing/scope.test.ts', 'numbers of a failed scope expire'],
   }),
   mutant('client-scope-settles-a-failed-store', {
     rule: 'a caught error still lets its number expire',
     file: 'client/writing/writer.ts',
-    from: 'stored = outcomeOf(error);',
+    from: 'saved = outcomeOf(error);',
     to: '',
-    test: ['client/writing/scope.test.ts', 'number of a failed store expire'],
+    test: ['client/writing/scope.test.ts', 'number of a failed save expire'],
   }),
   mutant('client-scope-outer-rollback-decides', {
     rule: 'an outer rollback does not cancel an inner commit that timed out',
@@ -80,11 +80,11 @@ export const SCOPE_MUTANTS: readonly Mutant[] = [
     test: ['client/writing/scope.test.ts', 'prefers an explicit scope'],
   }),
   mutant('client-scope-accepts-a-late-store', {
-    rule: 'a late store fails before the commit',
+    rule: 'a late save fails before the commit',
     file: 'client/writing/writer.ts',
     from: 'leftMs() <= 0',
     to: 'false',
-    test: ['client/writing/scope.test.ts', 'fails a late store'],
+    test: ['client/writing/scope.test.ts', 'fails a late save'],
   }),
   mutant('client-scope-hides-a-late-commit', {
     rule: 'the time of a write runs until the commit',
@@ -136,18 +136,18 @@ export const SCOPE_MUTANTS: readonly Mutant[] = [
     test: ['client/writing/visibility.test.ts', 'as lateness in a scope'],
   }),
   mutant('client-transaction-stores-after-a-failure', {
-    rule: 'no store starts after the work has failed',
+    rule: 'no save starts after the work has failed',
     file: 'client/writing/writer.ts',
     from: 'watched.checkAllowed(); } catch',
     to: '} catch',
-    test: ['client/writing/transaction.test.ts', 'starts no store'],
+    test: ['client/writing/transaction.test.ts', 'starts no save'],
   }),
   mutant('client-transaction-rolls-back-under-a-store', {
-    rule: 'the rollback waits for running stores',
+    rule: 'the rollback waits for running saves',
     file: 'client/writing/transaction.ts',
-    from: 'await attempt.awaitStores();',
+    from: 'await attempt.awaitSaves();',
     to: '',
-    test: ['client/writing/transaction.test.ts', 'waits for a running store'],
+    test: ['client/writing/transaction.test.ts', 'waits for a running save'],
   }),
   mutant('client-transaction-commits-late', {
     rule: 'a tenth of the time is left for the commit',

@@ -22,8 +22,8 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
   mutant('client-write-counts-from-the-reply', {
     rule: 'the time counts from the first send',
     file: 'client/writing/writer.ts',
-    from: 'const deadline = this.#beginStoring(',
-    to: 'round.askedAt = this.#options.clock.now(); const deadline = this.#beginStoring(',
+    from: 'const deadline = this.#beginSaving(',
+    to: 'round.askedAt = this.#options.clock.now(); const deadline = this.#beginSaving(',
     test: ['client/counter.test.ts', 'measures the timeout from the first send'],
   }),
   mutant('client-write-trusts-one-clock', {
@@ -38,14 +38,14 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
     file: 'client/writing/writer.ts',
     from: '&& round.askedAt.monoMs + leastMsOf(claims) > clock.nowMs()',
     to: '',
-    test: ['client/counter.test.ts', 'does not store under an expired reservation'],
+    test: ['client/counter.test.ts', 'does not save under an expired reservation'],
   }),
   mutant('client-write-plain-number-is-reserved', {
     rule: 'a number is reserved only if the reply says for how long',
     file: 'client/transport/frame.ts',
     from: 'intent.kind === OP_KIND.settle || detail',
     to: 'intent.kind !== OP_KIND.stable || detail',
-    test: ['client/counter.test.ts', 'stores nothing under a number that is not reserved'],
+    test: ['client/counter.test.ts', 'saves nothing under a number that is not reserved'],
   }),
   mutant('client-write-settles-an-error', {
     rule: 'an error of unknown outcome is never settled',
@@ -77,13 +77,13 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
     test: ['client/counter.test.ts', 'rejects an old number for a new reservation'],
   }),
   mutant('client-write-cancels-on-abort', {
-    rule: 'once store has begun, only the application cancels',
+    rule: 'once save has begun, only the application cancels',
     file: 'client/writing/writer.ts',
     from: 'const result =',
     to: "deadline.signal.addEventListener('abort', () => void this.#cancel(round)); const result =",
     test: [
       'client/writing/writer.test.ts',
-      'is passed on to a running store callback, whose number is still settled after it commits',
+      'is passed on to a running save callback, whose number is still settled after it commits',
     ],
     isForSim: true,
   }),
@@ -102,7 +102,7 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
     test: ['client/writing/writer.test.ts', 'frees the numbers after a rollback'],
   }),
   mutant('client-write-aborted-keeps-the-number', {
-    rule: 'before store begins, a write cancels by itself',
+    rule: 'before save begins, a write cancels by itself',
     file: 'client/writing/writer.ts',
     from: 'void this.#cancel(round); throw',
     to: 'throw',
@@ -115,7 +115,7 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
     to: 'true ?',
     test: [
       'client/writing/writer.test.ts',
-      'is passed on to a running store callback, whose number is still settled after it commits',
+      'is passed on to a running save callback, whose number is still settled after it commits',
     ],
   }),
   mutant('client-write-settle-omits-its-number', {
@@ -123,7 +123,7 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
     file: 'client/transport/operations.ts',
     from: 'seq: storedSeq, cancel }, read',
     to: 'cancel }, read',
-    test: ['client/writing/writer.test.ts', 'reserves, stores once and settles'],
+    test: ['client/writing/writer.test.ts', 'reserves, saves once and settles'],
   }),
   mutant('client-write-number-dropped-at-owner', {
     rule: 'the owner frees nothing on a mismatch',
@@ -176,11 +176,11 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
     to: 'Math.max(leastMs, lastsMs), 0',
     test: [
       'client/writing/writer.test.ts',
-      'cancels all numbers and reserves again before storing if one has already expired',
+      'cancels all numbers and reserves again before saving if one has already expired',
     ],
   }),
   mutant('client-write-many-stores-after-cancel', {
-    rule: 'nothing is stored under a cancelled number',
+    rule: 'nothing is saved under a cancelled number',
     file: 'client/writing/writer.ts',
     from: '!round.isCancelled &&',
     to: '',
@@ -220,7 +220,7 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
     file: 'client/writing/writer.ts',
     from: 'await verdicts[at]',
     to: 'await verdicts[0]',
-    test: ['client/writing/writer.test.ts', 'stores again with new numbers for the late counters only'],
+    test: ['client/writing/writer.test.ts', 'saves again with new numbers for the late counters only'],
     isForSim: true,
   }),
   mutant('client-write-many-unbounded', {
@@ -234,7 +234,7 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
     ],
   }),
   mutant('client-write-cut-by-close', {
-    rule: 'close() settles a store that ends within the grace',
+    rule: 'close() settles a save that ends within the grace',
     file: 'client/writing/writer.ts',
     from: 'if (this.#busyCount === 0) return onDrained();',
     to: 'return onDrained();',
@@ -265,7 +265,7 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
     test: ['client/writing/write-limiter.test.ts', 'late for a minority'],
   }),
   mutant('client-limiter-never-ends', {
-    rule: 'the limit ends when stores are prompt',
+    rule: 'the limit ends when saves are prompt',
     file: 'client/writing/write-limiter.ts',
     from: 'this.#lateScore === 0 && !this.#hasWaiting',
     to: 'false',
@@ -292,7 +292,7 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
     to: 'false',
     test: [
       'client/writing/write-limiter.test.ts',
-      'rejects immediately a write nested in a store callback that began before the limit',
+      'rejects immediately a write nested in a save callback that began before the limit',
     ],
   }),
   mutant('client-limiter-leaks-a-permit', {

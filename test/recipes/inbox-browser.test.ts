@@ -26,8 +26,8 @@ const RELEASED_SCHEMA = `CREATE TABLE inbox_entries (
   uid numeric(20), id text, seq bigint NOT NULL, place bigint NOT NULL, type text NOT NULL, text text NOT NULL,
   PRIMARY KEY (uid, id), UNIQUE (uid, seq))`;
 
-for (const store of ['PostgreSQL', 'a folder']) {
-  describe(`examples/inbox-sync in Chromium, with messages in ${store}`, function () {
+for (const database of ['PostgreSQL', 'a folder']) {
+  describe(`examples/inbox-sync in Chromium, with messages in ${database}`, function () {
     this.timeout(180_000);
     const cleanUps: (() => unknown)[] = [];
     let browser: Browser;
@@ -47,7 +47,7 @@ for (const store of ['PostgreSQL', 'a folder']) {
       cleanUps.push(() => browser.close());
       const folder = temporaryFolder();
       const args = [EXAMPLE];
-      if (store === 'PostgreSQL') {
+      if (database === 'PostgreSQL') {
         const program = findProgram('postgres') ?? skip(this, 'postgres is not installed');
         const postgres = await startPostgresServer(program, folder);
         cleanUps.push(postgres.stop);
@@ -122,8 +122,8 @@ for (const store of ['PostgreSQL', 'a folder']) {
         const messages = [{ id: 'x', type: 'text', text: 'stale', seq: 1n, place: 1n }];
         const first = await openTab();
         await expectTexts(first, ['real']);
-        const { storeId } = JSON.parse(await first.evaluate<string>(`sessionStorage.getItem('/inboxes/${uid}')`));
-        const state = toJson({ cursor, resume: `r${cursor}`, messages, storeId });
+        const { databaseId } = JSON.parse(await first.evaluate<string>(`sessionStorage.getItem('/inboxes/${uid}')`));
+        const state = toJson({ cursor, resume: `r${cursor}`, messages, databaseId });
         await context.addInitScript(`if (location.host) sessionStorage.setItem('/inboxes/${uid}', '${state}')`);
         const tab = await openTab();
         await tab.getByText('real').waitFor();
@@ -132,10 +132,10 @@ for (const store of ['PostgreSQL', 'a folder']) {
       });
     }
 
-    it('discards the messages of another store, although its cursor is valid', async () => {
+    it('discards the messages of another database, although its cursor is valid', async () => {
       await change('PUT', 'a', 'real');
       const messages = [{ id: 'x', type: 'text', text: 'stale', seq: 1n, place: 1n }];
-      const state = toJson({ cursor: lastSeq, resume: `r${lastSeq}`, messages, storeId: 'an earlier run' });
+      const state = toJson({ cursor: lastSeq, resume: `r${lastSeq}`, messages, databaseId: 'an earlier run' });
       await context.addInitScript(`if (location.host) sessionStorage.setItem('/inboxes/${uid}', '${state}')`);
       const tab = await openTab();
       await tab.getByText('real').waitFor();

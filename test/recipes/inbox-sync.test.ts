@@ -57,7 +57,7 @@ describe('examples/inbox-sync on a real cluster', function () {
     expect([code, stderr.includes('--mark needs --postgres')], stderr).to.deep.equal([2, true]);
   });
 
-  it('delivers every message from the embedded store through kill -9 of a server and of the AllocSvr', async () => {
+  it('delivers every message from the embedded database through kill -9 of a server and of the AllocSvr', async () => {
     expectDelivered(await run('--kill', 'auto'));
     expect(cluster.allocNames.filter((name) => cluster.isRunning(name))).to.have.length(1);
   });

@@ -7,7 +7,7 @@ const SILENCE_MAX_MS = 40_000;
 /** Returns this tab's copy of an inbox, and keeps it up to date. Calls `onChange()` and `onStatus(text)`. */
 export function follow(inboxUrl, { onChange, onStatus }) {
   const device = new Device('tab');
-  let storeId = restore(inboxUrl, device);
+  let databaseId = restore(inboxUrl, device);
   let source;
   let timer;
 
@@ -18,16 +18,16 @@ export function follow(inboxUrl, { onChange, onStatus }) {
 
   function changed() {
     reconnectIn(SILENCE_MAX_MS);
-    save(inboxUrl, { ...device.state, storeId });
+    save(inboxUrl, { ...device.state, databaseId });
     onChange();
   }
 
-  /** A stream begins with the id of its store. A new store has no tombstones for the messages of the old one. */
-  function checkStore({ data }) {
-    const named = JSON.parse(data).storeId;
-    if (named === storeId) return;
+  /** A stream begins with the id of its database. A new database has no tombstones for the messages of the old one. */
+  function checkDatabase({ data }) {
+    const named = JSON.parse(data).databaseId;
+    if (named === databaseId) return;
     const isStale = device.resume !== '0';
-    storeId = named;
+    databaseId = named;
     device.reset();
     changed();
     if (isStale) connect();
@@ -38,7 +38,7 @@ export function follow(inboxUrl, { onChange, onStatus }) {
     source = new EventSource(`${inboxUrl}/events?after=${device.resume}`);
     reconnectIn(SILENCE_MAX_MS);
     source.addEventListener('open', () => onStatus('Connected'));
-    source.addEventListener('store', checkStore);
+    source.addEventListener('database', checkDatabase);
     source.addEventListener('ping', () => reconnectIn(SILENCE_MAX_MS));
     source.addEventListener('message', ({ data }) => {
       device.receive(parsePage(data));
@@ -65,7 +65,7 @@ export function follow(inboxUrl, { onChange, onStatus }) {
 }
 
 /**
- * Returns the id of the store that the saved copy is from. Each tab has its own sessionStorage, because a cursor shared
+ * Returns the id of the database that the saved copy is from. Each tab has its own sessionStorage, because a cursor shared
  * in localStorage would skip what only another tab received.
  */
 function restore(key, device) {
@@ -74,7 +74,7 @@ function restore(key, device) {
     if (json === null) return undefined;
     const saved = parsePage(json);
     device.receive(saved);
-    return saved.storeId;
+    return saved.databaseId;
   } catch (error) {
     console.warn('cannot restore the inbox, so it is synced from the start', error);
     device.reset();

@@ -10,7 +10,7 @@ const LATE_COMMIT = Symbol.for('seqsvr.LateCommit');
  * Do not repeat it. Give each record in `late` a new number with another write, and go on with `result`.
  */
 export class LateCommit extends ErrorAfterCommit {
-  /** The counter of each late record, and the number under which it is stored. */
+  /** The counter of each late record, and the number under which it is saved. */
   readonly late: readonly { readonly counter: Counter; readonly seq: bigint }[];
   /** What the work of the transaction or scope resolved with, or what the write would have returned. */
   readonly result: unknown;

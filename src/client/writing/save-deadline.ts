@@ -2,16 +2,16 @@ import { allowManyListeners, type CancelSignal, onAbort } from '../../base/cance
 import type { Clock } from '../../base/clock.ts';
 import { SeqError } from '../../base/errors.ts';
 
-/** The maximum number of writes that share a StoreDeadline. It bounds the listeners of one AbortSignal. */
+/** The maximum number of writes that share a SaveDeadline. It bounds the listeners of one AbortSignal. */
 const DEADLINE_SHARERS_MAX = 128;
-/** How much too early a shared StoreDeadline may fire. */
+/** How much too early a shared SaveDeadline may fire. */
 const DEADLINE_SLACK_MS = 5;
 
 /**
- * The AbortSignal and the timer for storing a record. They cost more than the rest of a write, so concurrent writes
+ * The AbortSignal and the timer for saving a record. They cost more than the rest of a write, so concurrent writes
  * with nearly the same deadline share them. The signal is a courtesy: it never decides whether a record was late.
  */
-export class StoreDeadline {
+export class SaveDeadline {
   readonly signal: AbortSignal;
   readonly #atMs: number;
   readonly #callerSignal: AbortSignal | undefined;
@@ -32,7 +32,7 @@ export class StoreDeadline {
     this.#atMs = atMs - DEADLINE_SLACK_MS / 2;
     this.#callerSignal = callerSignal;
     this.#cancelTimer = clock.after(Math.max(0, Math.floor(this.#atMs - clock.nowMs())), () =>
-      controller.abort(new SeqError('TIMEOUT', 'the record was not stored within the write timeout')),
+      controller.abort(new SeqError('TIMEOUT', 'the record was not saved within the write timeout')),
     );
     const abort = (): void => {
       this.#cancelTimer();

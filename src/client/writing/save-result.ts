@@ -2,7 +2,7 @@ import { isGeneratorObject, isPromise } from 'node:util/types';
 import { SeqError } from '../../base/errors.ts';
 import { RolledBack } from '../errors.ts';
 
-const RULE = 'store must commit the record before it returns or resolves';
+const RULE = 'save must commit the record before it returns or resolves';
 
 /** How many levels of returned arrays, sets and maps are searched for promises. */
 const NESTING_MAX = 3;
@@ -13,7 +13,7 @@ const SEARCHED_AGAIN_MAX = 1_000;
 const tables = new WeakSet<object>();
 
 /**
- * Looks at what a `store` has resolved with, and returns a promise if that still holds running work, as the result of
+ * Looks at what a `save` has resolved with, and returns a promise if that still holds running work, as the result of
  * `seqs.map(async ...)` does. Throws INVALID_ARGUMENT for a function, an iterator or an observable, which may
  * never run.
  */
@@ -70,7 +70,7 @@ function isCollection(value: unknown): value is unknown[] | Set<unknown> | Map<u
 function checkHasRun(value: unknown): void {
   const kind = lazyKindOf(value);
   if (kind === undefined) return;
-  // A store may also return an undo function or a cursor after its commit, so the error is not definite.
+  // A save may also return an undo function or a cursor after its commit, so the error is not definite.
   throw new SeqError(
     'INVALID_ARGUMENT',
     `${RULE}, but it returned ${kind}, which nothing runs. If the record is committed, return nothing`,

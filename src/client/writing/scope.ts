@@ -12,17 +12,17 @@ export interface Scope {
   readonly isOpen: boolean;
 }
 
-/** How a `store` or the function of a scope ended. After `failed`, its records may still be committed. */
+/** How a `save` or the function of a scope ended. After `failed`, its records may still be committed. */
 export type WorkOutcome = 'succeeded' | 'failed' | 'rolledBack';
 
 /** A `plain` scope is that of scope(). transaction() has one around `begin`, and one for each attempt of its work. */
 export type ScopeKind = 'plain' | 'begin' | WorkAttempt;
 
-/** A write whose `store` has ended, and whose reservations wait for scopes. */
+/** A write whose `save` has ended, and whose reservations wait for scopes. */
 interface HeldWrite<Write> {
   readonly write: Write;
   readonly scope: WriteScope<Write>;
-  readonly stored: WorkOutcome;
+  readonly saved: WorkOutcome;
 }
 
 /** Holds writes until this scope, and all that were open around it when it began, have ended. */
@@ -73,10 +73,10 @@ export class WriteScope<Write> implements Scope {
     for (const scope of open) scope.#reservationCount += addedCount;
   }
 
-  /** Takes over a write whose `store` has ended. Returns false if the scope ended first. */
-  tryHold(write: Write, stored: WorkOutcome): boolean {
+  /** Takes over a write whose `save` has ended. Returns false if the scope ended first. */
+  tryHold(write: Write, saved: WorkOutcome): boolean {
     if (!this.isOpen) return false;
-    this.#held.push({ write, scope: this, stored });
+    this.#held.push({ write, scope: this, saved });
     return true;
   }
 
@@ -86,7 +86,7 @@ export class WriteScope<Write> implements Scope {
     const due: Record<WorkOutcome, Write[]> = { succeeded: [], failed: [], rolledBack: [] };
     const outer = this.#chain.find((scope) => scope.isOpen);
     for (const held of this.#held.splice(0)) {
-      if (outer === undefined) due[held.scope.#outcomeOf(held.stored)].push(held.write);
+      if (outer === undefined) due[held.scope.#outcomeOf(held.saved)].push(held.write);
       else outer.#held.push(held);
     }
     return due;
@@ -97,10 +97,10 @@ export class WriteScope<Write> implements Scope {
     return this.#chain.map((scope) => scope.#outcome).find((end) => end === 'failed' || end === 'rolledBack');
   }
 
-  #outcomeOf(stored: WorkOutcome): WorkOutcome {
-    // A store runs in its scope's transaction, so the rollback also covers a statement that failed.
+  #outcomeOf(saved: WorkOutcome): WorkOutcome {
+    // A save runs in its scope's transaction, so the rollback also covers a statement that failed.
     if (this.#outcome === 'rolledBack') return 'rolledBack';
-    return stored === 'succeeded' ? (this.#failure ?? stored) : stored;
+    return saved === 'succeeded' ? (this.#failure ?? saved) : saved;
   }
 }
 

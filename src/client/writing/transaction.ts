@@ -109,7 +109,7 @@ export class Transaction<Tx, Result> {
       return result;
     } catch (error) {
       attempt.stop();
-      await attempt.awaitStores();
+      await attempt.awaitSaves();
       run.failure = { error };
       throw error;
     }

@@ -9,26 +9,26 @@ export const VISIBILITY_TIMEOUT_MS = 2_000;
 /** How many calls of `isVisible` one write or scope makes concurrently. */
 export const VISIBILITY_CHECKS_MAX = 8;
 
-export interface StoredRecord {
+export interface SavedRecord {
   readonly target: Target;
   readonly seq: bigint;
 }
 
 interface VisibilityOptions {
   readonly clock: Clock;
-  readonly isVisible: (record: StoredRecord) => unknown;
+  readonly isVisible: (record: SavedRecord) => unknown;
 }
 
 /**
  * Resolves if the application sees every record on another connection. Rejects at the first failure: INVALID_ARGUMENT
  * unless the answer is true, TIMEOUT without an answer, and UNAVAILABLE if `isVisible` throws. None is retryable.
  */
-export async function checkVisible(records: readonly StoredRecord[], options: VisibilityOptions): Promise<void> {
+export async function checkVisible(records: readonly SavedRecord[], options: VisibilityOptions): Promise<void> {
   for (let at = 0; at < records.length; at += VISIBILITY_CHECKS_MAX)
     await Promise.all(records.slice(at, at + VISIBILITY_CHECKS_MAX).map((record) => checkOne(record, options)));
 }
 
-function checkOne(record: StoredRecord, { clock, isVisible }: VisibilityOptions): Promise<void> {
+function checkOne(record: SavedRecord, { clock, isVisible }: VisibilityOptions): Promise<void> {
   return new Promise((resolve, reject) => {
     const fail = (code: ErrorCode, problem: string, cause?: unknown): void => {
       const message = `record ${record.seq} of ${showTarget(record.target)} ${problem}`;

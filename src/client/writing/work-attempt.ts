@@ -5,8 +5,8 @@ import { Expired } from '../errors.ts';
 /** The part of a number's time that must be left for the COMMIT. */
 export const COMMIT_SHARE = 0.1;
 
-/** The numbers under which a `store` runs. */
-export interface StoreTime {
+/** The numbers under which a `save` runs. */
+export interface SaveTime {
   /** Names their counters in an error. */
   readonly name: string;
   readonly lastsMs: number;
@@ -26,7 +26,7 @@ export class WorkAttempt {
   readonly #awaited = new Set<WatchedWrite>();
   #writeFailure: Failure | undefined;
   /** The numbers whose time for the commit ends first. */
-  #mostUrgent: StoreTime | undefined;
+  #mostUrgent: SaveTime | undefined;
   #isStopped = false;
   #onChange: (() => void) | undefined;
 
@@ -60,13 +60,13 @@ export class WorkAttempt {
     return this.#awaited.size === 0;
   }
 
-  /** Refuses every further `store`, which could commit by itself after the ROLLBACK. */
+  /** Refuses every further `save`, which could commit by itself after the ROLLBACK. */
   stop(): void {
     this.#isStopped = true;
   }
 
-  /** Waits for the running stores, at most until their numbers have expired. */
-  async awaitStores(): Promise<void> {
+  /** Waits for the running saves, at most until their numbers have expired. */
+  async awaitSaves(): Promise<void> {
     for (const write of this.#running)
       while (!write.hasEnded && write.time !== undefined && write.time.leftMs() > 0)
         await this.#awaitChange(write.time.leftMs());
@@ -88,7 +88,7 @@ export class WorkAttempt {
 export class WatchedWrite {
   /** Innermost first. */
   readonly attempts: readonly WorkAttempt[];
-  time: StoreTime | undefined;
+  time: SaveTime | undefined;
   failure: Failure | undefined;
   hasEnded = false;
 
@@ -102,13 +102,13 @@ export class WatchedWrite {
     if (this.attempts.some(({ isStopped }) => isStopped))
       throw new SeqError(
         'ABORTED',
-        'nothing was stored, because the transaction of this write has failed. ' +
+        'nothing was saved, because the transaction of this write has failed. ' +
           'For work that commits by itself, pass { independent: true }',
         { definite: true },
       );
   }
 
-  beginStore(time: StoreTime): void {
+  beginSave(time: SaveTime): void {
     this.time = time;
     this.#report();
   }
@@ -124,6 +124,6 @@ export class WatchedWrite {
   }
 }
 
-function spareMsOf(time: StoreTime | undefined): number {
+function spareMsOf(time: SaveTime | undefined): number {
   return time === undefined ? Number.POSITIVE_INFINITY : time.leftMs() - COMMIT_SHARE * time.lastsMs;
 }

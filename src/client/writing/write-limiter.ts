@@ -4,13 +4,13 @@ import type { Clock } from '../../base/clock.ts';
 import type { SeqError } from '../../base/errors.ts';
 import { abortedError, busyError, closedError } from '../errors.ts';
 
-/** Writes are limited once late stores lead by this many, so that a few slow records do not limit the others. */
+/** Writes are limited once late saves lead by this many, so that a few slow records do not limit the others. */
 export const LATE_SCORE_MAX = 8;
 /** How many rounds a new window admits at once. */
 export const FIRST_LIMIT = 4;
 /** The longest that a new write waits for a permit. It is then refused. */
 export const NEW_WAIT_MAX_MS = 5_000;
-/** The longest that a late record waits to be stored again. It covers the backlog of a stall of several minutes. */
+/** The longest that a late record waits to be saved again. It covers the backlog of a stall of several minutes. */
 export const REPEAT_WAIT_MAX_MS = 600_000;
 /** While this many new writes wait, further ones are refused. */
 export const WAITING_MAX = 10_000;
@@ -28,8 +28,8 @@ interface LimitWindow {
 /** The window that admitted a round, or `undefined` if the round is not limited. */
 export type Permit = LimitWindow | undefined;
 
-/** One call of an application's `store`. */
-export interface StoreRun {
+/** One call of an application's `save`. */
+export interface SaveRun {
   readonly permit: Permit;
   readonly beganAtMs: number;
   readonly lastsMs: number;
@@ -47,9 +47,9 @@ interface PermitRequest {
 }
 
 /**
- * Limits the concurrent rounds of a client's writes while its database is slow. Each late record is stored again, so
+ * Limits the concurrent rounds of a client's writes while its database is slow. Each late record is saved again, so
  * without a limit one stall multiplies the load, and all later records are late too. Like TCP's slow start, the limit
- * begins low and rises with each prompt store.
+ * begins low and rises with each prompt save.
  */
 export class WriteLimiter {
   readonly #clock: Clock;
@@ -57,9 +57,9 @@ export class WriteLimiter {
   readonly #repeats = new Set<(permit: Permit) => void>();
   readonly #fresh = new Set<(permit: Permit) => void>();
   /** In use only while writes are limited, so that other writes do not pay for a new context. */
-  readonly #context = new AsyncLocalStorage<StoreRun>();
-  /** The store that is on the call stack. */
-  #calling: StoreRun | undefined;
+  readonly #context = new AsyncLocalStorage<SaveRun>();
+  /** The save that is on the call stack. */
+  #calling: SaveRun | undefined;
   #trackedCount = 0;
   #untrackedCount = 0;
   #lateScore = 0;
@@ -75,12 +75,12 @@ export class WriteLimiter {
     return this.#window !== undefined;
   }
 
-  get storingCount(): number {
+  get savingCount(): number {
     return this.#trackedCount + this.#untrackedCount;
   }
 
-  /** Whether the caller is known to run inside a store. It may hold what the others need, so it takes no permit. */
-  get isInsideStore(): boolean {
+  /** Whether the caller is known to run inside a save. It may hold what the others need, so it takes no permit. */
+  get isInsideSave(): boolean {
     return (this.#calling ?? this.#context.getStore())?.hasEnded === false;
   }
 
@@ -114,49 +114,49 @@ export class WriteLimiter {
       if (closing.aborted || signal?.aborted) return abort();
       queue.add(grant);
       this.#admit();
-      // While an untracked store runs, any new write may be inside it, and so must not wait.
+      // While an untracked save runs, any new write may be inside it, and so must not wait.
       if (this.#fresh.has(grant) && (this.#untrackedCount > 0 || this.#fresh.size > WAITING_MAX)) refuse();
     });
   }
 
-  /** Returns the permit of a round whose store did not run. */
+  /** Returns the permit of a round whose save did not run. */
   release(permit: Permit): void {
     if (permit !== undefined) permit.runningCount -= 1;
     this.#admit();
   }
 
-  /** Starts to time a store whose round has `lastsMs` in all. */
-  begin(permit: Permit, lastsMs: number): StoreRun {
+  /** Starts to time a save whose round has `lastsMs` in all. */
+  begin(permit: Permit, lastsMs: number): SaveRun {
     const isTracked = this.isLimiting;
     if (isTracked) this.#trackedCount += 1;
     else this.#untrackedCount += 1;
     return { permit, lastsMs, isTracked, beganAtMs: this.#clock.nowMs(), hasEnded: false };
   }
 
-  /** Calls `store` so that the writes inside it are recognised. */
-  within(run: StoreRun, store: () => unknown): unknown {
+  /** Calls `save` so that the writes inside it are recognised. */
+  within(run: SaveRun, save: () => unknown): unknown {
     this.#calling = run;
     try {
-      return run.isTracked ? this.#context.run(run, store) : store();
+      return run.isTracked ? this.#context.run(run, save) : save();
     } finally {
       this.#calling = undefined;
     }
   }
 
-  /** Adjusts the limit to the time that a store took, and returns its permit. */
-  end(run: StoreRun, hasCommitted: boolean): void {
+  /** Adjusts the limit to the time that a save took, and returns its permit. */
+  end(run: SaveRun, hasCommitted: boolean): void {
     const { permit, lastsMs } = run;
-    const storeMs = this.#clock.nowMs() - run.beganAtMs;
+    const saveMs = this.#clock.nowMs() - run.beganAtMs;
     const isCurrent = permit === this.#window;
     run.hasEnded = true;
     if (run.isTracked) this.#trackedCount -= 1;
     else this.#untrackedCount -= 1;
-    if (storeMs >= lastsMs) {
+    if (saveMs >= lastsMs) {
       this.#lateScore = Math.min(LATE_SCORE_MAX, this.#lateScore + 1);
       if (this.#lateScore === LATE_SCORE_MAX && isCurrent) this.#openWindow(lastsMs);
     } else if (hasCommitted) {
       this.#lateScore = Math.max(0, this.#lateScore - 1);
-      if (permit !== undefined && isCurrent) this.#widen(permit, storeMs);
+      if (permit !== undefined && isCurrent) this.#widen(permit, saveMs);
     }
     this.release(permit);
   }
@@ -171,10 +171,10 @@ export class WriteLimiter {
     return this.#window;
   }
 
-  #widen(window: LimitWindow, storeMs: number): void {
-    window.fastestMs = Math.min(window.fastestMs, storeMs);
-    // The database's queue doubles before a store can show it, so growth stops at a quarter of the spare time.
-    if (storeMs < window.fastestMs + (window.lastsMs - window.fastestMs) / 4) window.limit += 1;
+  #widen(window: LimitWindow, saveMs: number): void {
+    window.fastestMs = Math.min(window.fastestMs, saveMs);
+    // The database's queue doubles before a save can show it, so growth stops at a quarter of the spare time.
+    if (saveMs < window.fastestMs + (window.lastsMs - window.fastestMs) / 4) window.limit += 1;
     if (this.#lateScore === 0 && !this.#hasWaiting) this.#window = undefined;
   }
 
@@ -184,7 +184,7 @@ export class WriteLimiter {
     let window = this.#window;
     if (window === undefined || !this.#hasWaiting) return;
     const nowMs = this.#clock.nowMs();
-    // Stores that hang must not keep the permits.
+    // Saves that hang must not keep the permits.
     if (nowMs >= window.admittedAtMs + window.lastsMs) window = this.#openWindow(window.lastsMs);
     for (const queue of [this.#repeats, this.#fresh]) {
       for (const grant of queue) {

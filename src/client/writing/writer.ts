@@ -19,15 +19,15 @@ import {
 } from '../options.ts';
 import { showTarget, type Target } from '../routing/table.ts';
 import { outcomeOf, Scopes, type WorkOutcome, type WriteScope } from './scope.ts';
-import { StoreDeadline } from './save-deadline.ts';
+import { SaveDeadline } from './save-deadline.ts';
 import { pendingWorkOf } from './save-result.ts';
 import { type FrameOp, type Grant, reserveOp, settleOp, type SettleOutcome } from '../transport/operations.ts';
-import { checkVisible, type StoredRecord } from './visibility.ts';
-import { type StoreTime, WatchedWrite } from './work-attempt.ts';
+import { checkVisible, type SavedRecord } from './visibility.ts';
+import { type SaveTime, WatchedWrite } from './work-attempt.ts';
 import { type Permit, WriteLimiter } from './write-limiter.ts';
 
 /**
- * Stores a record under `seq`, and returns or resolves only once it is COMMITTED. `signal` is aborted when the time is
+ * Saves a record under `seq`, and returns or resolves only once it is COMMITTED. `signal` is aborted when the time is
  * up, the write is aborted or the client is closed. Writes share signals, so it may also fire after the return.
  */
 export type StoreRecord = (seq: bigint, signal: AbortSignal) => unknown;
@@ -42,7 +42,7 @@ export type StoreRecords = (seqs: bigint[], signal: AbortSignal) => unknown;
 export interface Reservation {
   readonly seq: bigint;
   readonly id: string;
-  /** The time left to commit the record. If it is 0, store nothing and reserve again with a new id. */
+  /** The time left to commit the record. If it is 0, save nothing and reserve again with a new id. */
   readonly lastsMs: number;
 }
 
@@ -51,7 +51,7 @@ export interface Reservations {
   /** A number for each counter, in order. */
   readonly seqs: bigint[];
   readonly id: string;
-  /** The time left to commit all records. If it is 0, store nothing, cancel them and reserve again. */
+  /** The time left to commit all records. If it is 0, save nothing, cancel them and reserve again. */
   readonly lastsMs: number;
 }
 
@@ -87,7 +87,7 @@ interface WriterOptions<Handle> {
   readonly closing: CancelSignal;
   readonly onWarning?: ((message: string) => void) | undefined;
   readonly delays?: DelayWarnings;
-  readonly isVisible?: ((record: StoredRecord) => unknown) | undefined;
+  readonly isVisible?: ((record: SavedRecord) => unknown) | undefined;
 }
 
 /** The number of one counter in one round. */
@@ -109,7 +109,7 @@ interface Claims<Seqs> {
 }
 
 /**
- * One attempt to store the records of a write. Its counters share an id. No other writer knows it, so it may be
+ * One attempt to save the records of a write. Its counters share an id. No other writer knows it, so it may be
  * cancelled.
  */
 interface WriteRound {
@@ -134,7 +134,7 @@ export interface ScopedWrite<Handle> {
   readonly options: CallOptions | undefined;
 }
 
-/** Carries out the writes of one client: reserve, store and settle, and again for late records if that is allowed. */
+/** Carries out the writes of one client: reserve, save and settle, and again for late records if that is allowed. */
 export class Writer<Handle> {
   readonly scopes = new Scopes<ScopedWrite<Handle>>();
   readonly #options: WriterOptions<Handle>;
@@ -144,7 +144,7 @@ export class Writer<Handle> {
   #idPrefix = '';
   #idCount = 0;
   #prefixDrawnAt: Instant | undefined;
-  #newestDeadline: StoreDeadline | undefined;
+  #newestDeadline: SaveDeadline | undefined;
   /** The counters of all running writes, reserves and cancels, and of the writes that scopes hold. */
   #busyCount = 0;
   #onIdle: (() => void) | undefined;
@@ -155,15 +155,15 @@ export class Writer<Handle> {
   }
 
   get underWay(): UnderWay {
-    return { recordsBeingStored: this.#limiter.storingCount, countersBeingWritten: this.#busyCount };
+    return { recordsBeingSaved: this.#limiter.savingCount, countersBeingWritten: this.#busyCount };
   }
 
-  write(target: Target, store: StoreRecord, options: WriteOptions | undefined): Promise<bigint> {
-    return this.#run({ claims: [claimOf(target)], seqsOf: firstSeqOf }, store, options);
+  write(target: Target, save: StoreRecord, options: WriteOptions | undefined): Promise<bigint> {
+    return this.#run({ claims: [claimOf(target)], seqsOf: firstSeqOf }, save, options);
   }
 
-  async writeMany(targets: readonly Target[], store: StoreRecords, options: WriteOptions): Promise<bigint[]> {
-    return this.#run(this.#admit(targets), store, options);
+  async writeMany(targets: readonly Target[], save: StoreRecords, options: WriteOptions): Promise<bigint[]> {
+    return this.#run(this.#admit(targets), save, options);
   }
 
   /** Throws INVALID_ARGUMENT for a key that contains a UUID with capitals, unless the client allows that. */
@@ -203,7 +203,7 @@ export class Writer<Handle> {
       const leftMs = reservedMs - longestMs(sentAt, clock.now());
       return { seq, id, lastsMs: Math.max(0, Math.floor(leftMs)) };
     } catch (error) {
-      // Another attempt may be storing a record under an id that the caller supplied.
+      // Another attempt may be saving a record under an id that the caller supplied.
       if (given === undefined && !isDefinite(error)) void this.#cancelOne(id, claimOf(target));
       throw error;
     } finally {
@@ -238,17 +238,17 @@ export class Writer<Handle> {
   /** Resolves once a record is in time under the number of each claim, or a scope has taken the write over. */
   async #run<Seqs>(
     { claims, seqsOf }: Claims<Seqs>,
-    store: (seqs: Seqs, signal: AbortSignal) => unknown,
+    save: (seqs: Seqs, signal: AbortSignal) => unknown,
     given: WriteOptions | undefined,
   ): Promise<Seqs> {
-    checkFunction(store, 'store');
+    checkFunction(save, 'save');
     for (const { target } of claims) this.checkSpelling(target);
     const { choice, isRepeatable, others: options } = splitWriteOptions(given);
     const scope = this.scopes.select(choice);
     if (scope !== undefined) {
       const watched = new WatchedWrite(scope.attempts);
       try {
-        await this.#runScoped(scope, { claims, options, watched }, (signal) => store(seqsOf(claims), signal));
+        await this.#runScoped(scope, { claims, options, watched }, (signal) => save(seqsOf(claims), signal));
       } catch (error) {
         watched.end({ error });
         throw error;
@@ -257,7 +257,7 @@ export class Writer<Handle> {
       return seqsOf(claims);
     }
     const limiter = this.#limiter;
-    const isNested = limiter.isInsideStore || this.scopes.inherited?.isInTransaction;
+    const isNested = limiter.isInsideSave || this.scopes.inherited?.isInTransaction;
     let late = claims;
     this.#busyCount += claims.length;
     try {
@@ -271,10 +271,10 @@ export class Writer<Handle> {
         const round = await (isCommitted
           ? beginning.catch((error: unknown) => Promise.reject(lateRecordError(late, error)))
           : beginning);
-        const deadline = this.#beginStoring(round.askedAt.monoMs + leastMsOf(late), options?.signal);
+        const deadline = this.#beginSaving(round.askedAt.monoMs + leastMsOf(late), options?.signal);
         const run = limiter.begin(round.permit, leastMsOf(late));
         try {
-          const result = await limiter.within(run, () => store(seqsOf(claims), deadline.signal));
+          const result = await limiter.within(run, () => save(seqsOf(claims), deadline.signal));
           const pending = pendingWorkOf(result);
           if (pending !== undefined) await pending;
           limiter.end(run, true);
@@ -305,18 +305,18 @@ export class Writer<Handle> {
     } finally {
       this.#leave(claims.length);
     }
-    const advice = "store it faster, or use 'seqctl lease set --write-timeout'";
+    const advice = "save it faster, or use 'seqctl lease set --write-timeout'";
     throw new SeqError(
       'TIMEOUT',
       `a record of ${showClaims(late)} was late ${WRITE_ROUNDS_MAX} times, so readers may miss it: ${advice}`,
     );
   }
 
-  /** Stores once and takes no permit, because the open transaction may hold locks that other writes need. */
+  /** Saves once and takes no permit, because the open transaction may hold locks that other writes need. */
   async #runScoped(
     scope: WriteScope<ScopedWrite<Handle>>,
     { claims, options, watched }: ScopedRequest,
-    store: (signal: AbortSignal) => unknown,
+    save: (signal: AbortSignal) => unknown,
   ): Promise<void> {
     watched.checkAllowed();
     scope.count(claims.length);
@@ -335,18 +335,18 @@ export class Writer<Handle> {
     const lastsMs = leastMsOf(claims);
     const leftMs = (): number => lastsMs - longestMs(askedAt, this.#options.clock.now());
     const time = { name: showClaims(claims), lastsMs, leftMs };
-    watched.beginStore(time);
-    const storing = this.#beginStoring(askedAt.monoMs + lastsMs, options?.signal);
-    let stored: WorkOutcome = 'succeeded';
+    watched.beginSave(time);
+    const saving = this.#beginSaving(askedAt.monoMs + lastsMs, options?.signal);
+    let saved: WorkOutcome = 'succeeded';
     try {
-      await this.scopes.within(scope, async () => pendingWorkOf(await store(storing.signal)));
-      if (leftMs() <= 0) throw scope.isOpen && watched.attempts.length > 0 ? new Expired(time) : lateStoreError(time);
+      await this.scopes.within(scope, async () => pendingWorkOf(await save(saving.signal)));
+      if (leftMs() <= 0) throw scope.isOpen && watched.attempts.length > 0 ? new Expired(time) : lateSaveError(time);
     } catch (error) {
-      stored = outcomeOf(error);
+      saved = outcomeOf(error);
       throw causeOf(error);
     } finally {
-      storing.leave();
-      if (!scope.tryHold({ writer: this, round, options }, stored)) {
+      saving.leave();
+      if (!scope.tryHold({ writer: this, round, options }, saved)) {
         this.warnOfUnsettled('a write started or was still running after its scope had ended');
         this.#leave(claims.length);
       }
@@ -426,7 +426,7 @@ export class Writer<Handle> {
     }
     throw new SeqError(
       'TIMEOUT',
-      `the numbers of ${showClaims(claims)} arrived too late to store a record, ${WRITE_ROUNDS_MAX} times`,
+      `the numbers of ${showClaims(claims)} arrived too late to save a record, ${WRITE_ROUNDS_MAX} times`,
     );
   }
 
@@ -469,9 +469,9 @@ export class Writer<Handle> {
     });
   }
 
-  #beginStoring(atMs: number, signal: AbortSignal | undefined): StoreDeadline {
+  #beginSaving(atMs: number, signal: AbortSignal | undefined): SaveDeadline {
     if (this.#newestDeadline?.tryJoin(atMs, signal) !== true)
-      this.#newestDeadline = new StoreDeadline(atMs, signal, this.#options);
+      this.#newestDeadline = new SaveDeadline(atMs, signal, this.#options);
     return this.#newestDeadline;
   }
 
@@ -487,7 +487,7 @@ export class Writer<Handle> {
   }
 
   /**
-   * Frees the numbers of a round, also those whose reserve is unanswered. Nothing may be stored under them afterwards.
+   * Frees the numbers of a round, also those whose reserve is unanswered. Nothing may be saved under them afterwards.
    */
   #cancel(round: WriteRound): Promise<unknown> {
     round.isCancelled = true;
@@ -537,7 +537,7 @@ function claimOf(target: Target): WriteClaim {
   return { target, seq: undefined, lastsMs: 0, mayBeHeld: true };
 }
 
-function recordOf({ target, seq = 0n }: WriteClaim): StoredRecord {
+function recordOf({ target, seq = 0n }: WriteClaim): SavedRecord {
   return { target, seq };
 }
 
@@ -558,15 +558,15 @@ function isDefinite(error: unknown): boolean {
   return error instanceof SeqError && error.definite;
 }
 
-function lateStoreError({ name, lastsMs }: StoreTime): SeqError {
-  return new SeqError('TIMEOUT', `a record of ${name} was not stored within ${lastsMs} ms: roll the transaction back`);
+function lateSaveError({ name, lastsMs }: SaveTime): SeqError {
+  return new SeqError('TIMEOUT', `a record of ${name} was not saved within ${lastsMs} ms: roll the transaction back`);
 }
 
-/** The error for a failed round after one that committed. Its `cause` alone would say that nothing is stored. */
+/** The error for a failed round after one that committed. Its `cause` alone would say that nothing is saved. */
 function lateRecordError(late: readonly WriteClaim[], cause: unknown): SeqError {
   const message =
     `a record of ${showClaims(late)} IS committed, but so late that readers may miss it, ` +
-    `and storing it again failed: ${messageOf(cause)}`;
+    `and saving it again failed: ${messageOf(cause)}`;
   return cause instanceof SeqError
     ? cause.with({ message, definite: false })
     : new SeqError('TIMEOUT', message, { cause });

@@ -8,15 +8,15 @@ import { projectRoot } from '../../harness/project-root.ts';
 import { HERE, installNodePackages, installOnce, WORK } from '../languages/language.ts';
 import { linkClient } from '../stacks/recipes.ts';
 
-export const STORES_FOLDER = join(WORK, 'stores');
-const RECIPES = join(STORES_FOLDER, 'recipes');
+export const DATABASES_FOLDER = join(WORK, 'databases');
+const RECIPES = join(DATABASES_FOLDER, 'recipes');
 const PAGE = join(projectRoot, 'docs/stores.md');
 const COMPILER_OPTIONS = { target: 'es2023', module: 'nodenext', types: ['node'], strict: true, skipLibCheck: true };
 
 /** Installs the drivers, copies the recipes out of the manual, checks their types and compiles them. */
-export async function buildStoreRecipes(): Promise<void> {
+export async function buildDatabaseRecipes(): Promise<void> {
   const pins = join(HERE, 'databases/package.json');
-  await installNodePackages(STORES_FOLDER, pins);
+  await installNodePackages(DATABASES_FOLDER, pins);
   await installOnce(RECIPES, [PAGE, pins], async () => {
     for (const { language, text } of blocksOf(readFileSync(PAGE, 'utf8')))
       if (language === 'ts') writeFileSync(join(RECIPES, /^\/\/ (\w+\.ts)\n/.exec(text)![1]!), text);
@@ -33,7 +33,7 @@ export function importRecipe(name: string, env: Env = {}) {
 }
 
 export function loadDriver(name: string) {
-  return createRequire(`${STORES_FOLDER}/`)(name);
+  return createRequire(`${DATABASES_FOLDER}/`)(name);
 }
 
 /** Returns the statements of the page's schema for Cassandra. */

@@ -131,12 +131,12 @@ async function withTransactions({ mongo }: Recipe, run: Run): ReturnType<Way> {
   }
   return async (to, id) => {
     await using session = mongo.startSession();
-    const store = async () =>
+    const save = async () =>
       messages.insertMany(
         (await take(to, session)).map(({ _id, seq }) => ({ inbox: _id, id, seq, body: BODY })),
         { session },
       );
-    await session.withTransaction(store, { readConcern: { level: 'local' } });
+    await session.withTransaction(save, { readConcern: { level: 'local' } });
     to.forEach(notify);
   };
 }

@@ -11,7 +11,7 @@ import { type Env, run } from '../../harness/processes/run.ts';
 import { until } from '../../harness/until.ts';
 import { MAVEN_CLASS_PATH, QUICK_JVM } from '../languages/java.ts';
 import { HERE, installOnce, WORK } from '../languages/language.ts';
-import { cassandraSchema, loadDriver, STORES_FOLDER } from './recipes.ts';
+import { cassandraSchema, loadDriver, DATABASES_FOLDER } from './recipes.ts';
 
 const START_LIMIT_MS = 240_000;
 const FETCH_LIMIT_MS = 600_000;
@@ -30,8 +30,8 @@ const OPENED_PACKAGES = [
   'jdk.management/com.sun.management.internal',
 ];
 
-/** A store on loopback, which is empty apart from the schema for Cassandra. */
-export class StoreServers {
+/** A database on loopback, which is empty apart from the schema for Cassandra. */
+export class DatabaseServers {
   /** The settings that the recipes read. */
   env: Env = {};
   readonly nodes: GuardedProcess[] = [];
@@ -139,7 +139,7 @@ export class StoreServers {
   /** The SDK gets dummy credentials and a local endpoint, so it contacts nothing else. */
   async startDynalite(): Promise<void> {
     const port = await freePort();
-    const cli = join(STORES_FOLDER, 'node_modules/dynalite/cli.js');
+    const cli = join(DATABASES_FOLDER, 'node_modules/dynalite/cli.js');
     this.#launch('dynalite', process.execPath, [
       cli,
       '--host',

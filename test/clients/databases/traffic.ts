@@ -32,7 +32,7 @@ export interface Inboxes {
   delete(inboxes: string[], id: string): Promise<unknown>;
 }
 
-export interface Store {
+export interface Database {
   readonly inboxes: Inboxes;
   /** Reads the table itself. */
   readonly read: (inbox: string, after: bigint, limit: number) => Promise<Row[]>;
@@ -48,11 +48,11 @@ interface Device {
   cursor: string;
 }
 
-/** Sends, edits and deletes through a store's recipe while devices sync, and makes some statements late or fail. */
+/** Sends, edits and deletes through a database's recipe while devices sync, and makes some statements late or fail. */
 export class Traffic {
   readonly counts = { changes: 0, late: 0, landedLater: 0, repeats: 0 };
   readonly names = times(INBOX_COUNT, () => randomUUID());
-  readonly #store: Store;
+  readonly #database: Database;
   readonly #random = new SeededRandom(1);
   readonly #messages: { readonly id: string; readonly to: string[]; isDeleted: boolean }[] = [];
   /** The changes and statements that nobody waits for any more. */
@@ -60,8 +60,8 @@ export class Traffic {
   #statementCount = 0;
   #isDisturbing = true;
 
-  constructor(store: Store) {
-    this.#store = store;
+  constructor(database: Database) {
+    this.#database = database;
   }
 
   /** Wraps the method through which a recipe writes. */
@@ -92,7 +92,7 @@ export class Traffic {
   /** Returns all rows of an inbox. */
   async rowsOf(inbox: string): Promise<Row[]> {
     const rows: Row[] = [];
-    for (let page; (page = await this.#store.read(inbox, BigInt(rows.at(-1)?.seq ?? 0), 500)).length > 0;)
+    for (let page; (page = await this.#database.read(inbox, BigInt(rows.at(-1)?.seq ?? 0), 500)).length > 0;)
       rows.push(...page);
     return rows;
   }
@@ -110,7 +110,7 @@ export class Traffic {
   }
 
   async #change(): Promise<void> {
-    const [random, { inboxes, bodyLengthMax }] = [this.#random, this.#store];
+    const [random, { inboxes, bodyLengthMax }] = [this.#random, this.#database];
     const body = randomUUID().padEnd(random.chance(0.2) ? bodyLengthMax : 0);
     if (this.#messages.length > 0 && random.chance(0.6)) {
       const message = random.pick(this.#messages.slice(-20));
@@ -154,7 +154,7 @@ export class Traffic {
     let naiveMissCount = 0;
     for (const inbox of this.names) {
       const [rows, table] = [await this.rowsOf(inbox), new Map<string, Row>()];
-      this.#store.apply(table, rows);
+      this.#database.apply(table, rows);
       const own = devices.filter((device) => device.inbox === inbox);
       const hasCaughtUp = ({ cursor }: Device) => BigInt(cursor) >= BigInt(rows.at(-1)!.seq);
       await until('the cursors pass the last row', CATCH_UP_LIMIT_MS, () => own.every(hasCaughtUp) || undefined);
@@ -171,12 +171,12 @@ export class Traffic {
 
   #receive(device: Device, page: Page<Row>): void {
     const { rows, cursor } = JSON.parse(JSON.stringify(page)) as Page<Row>;
-    this.#store.apply(device.copy, rows);
+    this.#database.apply(device.copy, rows);
     device.cursor = cursor;
   }
 
   readonly #follow = async (device: Device, signal: AbortSignal): Promise<void> => {
-    for await (const page of this.#store.inboxes.feed.follow(device.inbox, device.cursor, { signal }))
+    for await (const page of this.#database.inboxes.feed.follow(device.inbox, device.cursor, { signal }))
       this.#receive(device, page);
   };
 
@@ -184,13 +184,13 @@ export class Traffic {
     this.#follow(device, AbortSignal.any([signal, AbortSignal.timeout(1_000)]));
 
   readonly #poll = async (device: Device): Promise<void> => {
-    const page = await this.#store.inboxes.feed.sync(device.inbox, device.cursor);
+    const page = await this.#database.inboxes.feed.sync(device.inbox, device.cursor);
     this.#receive(device, page);
     if (!page.more) await pause(1_000);
   };
 
   async #readWithoutFeed(device: Device): Promise<void> {
-    const rows = await this.#store.read(device.inbox, BigInt(device.cursor), 500);
+    const rows = await this.#database.read(device.inbox, BigInt(device.cursor), 500);
     const cursor = rows.at(-1)?.seq ?? device.cursor;
     this.#receive(device, { rows, cursor, resume: cursor, more: false });
     await pause(100);
@@ -206,7 +206,7 @@ function differences(copy: ReadonlyMap<string, Row>, table: ReadonlyMap<string, 
   return [...new Set([...copy.keys(), ...table.keys()])].filter((id) => copy.get(id)?.body !== table.get(id)?.body);
 }
 
-/** Outlasts the outages of the store and of seqsvr, but not a mistake in the recipe. */
+/** Outlasts the outages of the database and of seqsvr, but not a mistake in the recipe. */
 async function repeatUntil(signal: AbortSignal, step: () => Promise<void>): Promise<void> {
   while (!signal.aborted)
     await step().catch((error: unknown) => {

@@ -180,7 +180,14 @@ async function answer<Answer>(isValid: boolean, value: Answer): Promise<Answer> 
   return value;
 }
 
-const STATE = { type: 'stability', stable: SEQ_MAX, latest: SEQ_MAX, latestStableInMs: 0, recent: [], epoch: toEpoch(1) } as const;
+const STATE = {
+  type: 'stability',
+  stable: SEQ_MAX,
+  latest: SEQ_MAX,
+  latestStableInMs: 0,
+  recent: [],
+  epoch: toEpoch(1),
+} as const;
 
 /** Its answers are constant, so merged increments are rejected: their replies would depend on the chunks. */
 async function perform(operation: Operation<bigint | string>): Promise<object> {

@@ -5,7 +5,7 @@ import { violation } from '../violation.ts';
 import { Copy, failDatabase, Gate, namesOf, outcomeOf, pageAt, QUIET_MS, type Scenarios, times } from './scene.ts';
 
 const SHORT_RESULTS: Scenarios = {
-  async 'fills its pages from a store that cuts its results'({ a, table, open, write }) {
+  async 'fills its pages from a database that cuts its results'({ a, table, open, write }) {
     const seqs: string[] = [];
     for (const name of 'abcdefg') seqs.push(await write(a, name));
     table.onRead = (rows) => rows.slice(0, 2);

@@ -151,7 +151,7 @@ const RESUMING: Scenarios = {
     expect([pages[0]?.more, more, partial]).to.deep.equal([false, false, true]);
   },
 
-  async 'says more if a store has cut the early rows of a first sync'({ a, table, open, begin, write }) {
+  async 'says more if a database has cut the early rows of a first sync'({ a, table, open, begin, write }) {
     await begin(a, 'slow');
     for (const name of 'abc') await write(a, name);
     table.onRead = (rows) => rows.slice(0, 2);

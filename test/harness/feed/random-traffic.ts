@@ -29,7 +29,8 @@ interface TrafficOptions {
 /**
  * Runs random inserts, edits, deletes, rollbacks, filtered rows, slow writers, writers that settle before they commit,
  * failing callbacks and reconnects with tiny pages, and checks that every device's copy ends equal to the table. The
- * seed also selects the mark, early rows, shared reads, a replica, a counter that all ids share, and a store that cuts
+ * seed also selects the mark, early rows, shared reads, a replica, a counter that all ids share, and a
+ * database that cuts
  * its results. With `usesSyncMany`, every device has all of four inboxes, and mostly asks for them in one call.
  */
 export async function runRandomTraffic(

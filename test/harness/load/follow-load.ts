@@ -29,7 +29,7 @@ export interface Usage {
   readonly calledUids: readonly bigint[];
   readonly followedUids: readonly bigint[];
   /** How long each writer takes to store a record. Every followed counter gets one writer for each entry. */
-  readonly storeTimesMs: readonly number[];
+  readonly saveTimesMs: readonly number[];
   /** The pause between two writes of a writer. */
   readonly paceMs: number;
   /** Whether the client of this build also uses `writeMany`, rollbacks and `early`. */
@@ -46,7 +46,7 @@ export function application(lastUid = LAST_UID): Usage {
   return {
     calledUids: [...spread(24, 11n), ...keysAsUids(6)],
     followedUids: spread(6, 12n),
-    storeTimesMs: [20],
+    saveTimesMs: [20],
     paceMs: 200,
     usesNewCalls: false,
   };
@@ -56,7 +56,7 @@ export function application(lastUid = LAST_UID): Usage {
 export const OPEN_WRITES: Usage = {
   calledUids: [],
   followedUids: [2n],
-  storeTimesMs: [100, 1_500],
+  saveTimesMs: [100, 1_500],
   paceMs: 0,
   usesNewCalls: true,
 };
@@ -199,14 +199,14 @@ export class FollowLoad {
       const counter = inbox.counterOf(client);
       for (const isEarly of usesNewCalls ? [false, true] : [false])
         this.#followers.push(this.#follow(counter, inbox, { name, isEarly }).catch(failed(`following ${inbox.name}`)));
-      for (const storeMs of this.#usage.storeTimesMs)
+      for (const saveMs of this.#usage.saveTimesMs)
         this.#writers.push(
-          this.#write(counter, inbox, { storeMs, ...options }).catch(failed(`writing to ${inbox.name}`)),
+          this.#write(counter, inbox, { saveMs, ...options }).catch(failed(`writing to ${inbox.name}`)),
         );
     }
     if (!usesNewCalls) return;
-    for (const storeMs of this.#usage.storeTimesMs)
-      this.#writers.push(this.#writeMany(client, storeMs).catch(failed('writing to all counters')));
+    for (const saveMs of this.#usage.saveTimesMs)
+      this.#writers.push(this.#writeMany(client, saveMs).catch(failed('writing to all counters')));
   }
 
   /**
@@ -240,16 +240,16 @@ export class FollowLoad {
   async #write(
     counter: thisClient.Counter,
     inbox: Inbox,
-    { storeMs, ...options }: { readonly storeMs: number; readonly repeatable?: boolean },
+    { saveMs, ...options }: { readonly saveMs: number; readonly repeatable?: boolean },
   ): Promise<void> {
     while (this.#isWriting) {
       const id = this.#recordCount++;
-      await counter.write((seq) => pause(storeMs).then(() => this.#store(inbox, id, seq)), options);
+      await counter.write((seq) => pause(saveMs).then(() => this.#save(inbox, id, seq)), options);
       await pause(this.#usage.paceMs);
     }
   }
 
-  async #writeMany(client: thisClient.SeqClient, storeMs: number): Promise<void> {
+  async #writeMany(client: thisClient.SeqClient, saveMs: number): Promise<void> {
     const counters = this.#inboxes.map(({ counterOf }) => counterOf(client));
     const rollback = new Error('the transaction was rolled back');
     for (let count = 1; this.#isWriting; count++) {
@@ -258,9 +258,9 @@ export class FollowLoad {
         await client.writeMany(
           counters,
           async (seqs) => {
-            await pause(storeMs);
+            await pause(saveMs);
             if (count % ROLLBACK_EVERY === 0) throw new thisClient.RolledBack(rollback);
-            for (const [at, inbox] of this.#inboxes.entries()) this.#store(inbox, id, seqs[at]!);
+            for (const [at, inbox] of this.#inboxes.entries()) this.#save(inbox, id, seqs[at]!);
           },
           { repeatable: true },
         );
@@ -272,7 +272,7 @@ export class FollowLoad {
     }
   }
 
-  #store({ name, ids, followers }: Inbox, id: number, seq: bigint): void {
+  #save({ name, ids, followers }: Inbox, id: number, seq: bigint): void {
     if ((ids.get(seq) ?? id) !== id) this.#failures.push(violation(`two records of ${name} have the number ${seq}`));
     ids.set(seq, id);
     for (const { readIds, unread } of followers)

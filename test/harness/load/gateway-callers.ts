@@ -34,7 +34,7 @@ export const CONNECTION_AGE_MS = 5_000;
 interface Caller {
   next(key: string): Promise<bigint>;
   /** Reserves a number, stores a record under it and settles it. */
-  write(key: string, store: (seq: bigint) => void): Promise<void>;
+  write(key: string, save: (seq: bigint) => void): Promise<void>;
   /** Waits briefly for a stable number above the cursor, and returns the new cursor. */
   stable(key: string, after: bigint, waitMs: number): Promise<bigint>;
   close(): unknown;
@@ -133,7 +133,7 @@ async function writeAndFollow(key: string, run: Run): Promise<void> {
   const unread = new Set<bigint>();
   let cursor = 0n;
   let isOver = false;
-  const store = (seq: bigint): void => {
+  const save = (seq: bigint): void => {
     if (seq <= cursor) report.misses.push(violation(`${key}: ${seq} was stored behind the cursor ${cursor}`));
     else unread.add(seq);
     report.recordCounts[protocol] += 1;
@@ -149,7 +149,7 @@ async function writeAndFollow(key: string, run: Run): Promise<void> {
   await repeat(
     run,
     () => signal.aborted,
-    (caller) => caller.write(key, store),
+    (caller) => caller.write(key, save),
   );
   await until('the reader has caught up', CATCH_UP_LIMIT_MS, () => unread.size === 0 || undefined).catch(() =>
     report.misses.push(`${key}: ${unread.size} records never became stable`),
@@ -164,7 +164,7 @@ const OPENERS: Readonly<Record<Protocol, (address: string, mayRetry: boolean) =>
     const client = SeqClient.lazy({ endpoints: [address], retry, onWarning: () => undefined });
     return {
       next: (key) => client.key(key).next(),
-      write: async (key, store) => void (await client.key(key).write((seq) => pause(1).then(() => store(seq)))),
+      write: async (key, save) => void (await client.key(key).write((seq) => pause(1).then(() => save(seq)))),
       stable: (key, after, waitMs) => client.key(key).stable({ after, waitMs }),
       close: () => client.close(),
     };
@@ -178,11 +178,11 @@ const OPENERS: Readonly<Record<Protocol, (address: string, mayRetry: boolean) =>
     };
     return {
       next: async (key) => BigInt((await call('next', { key }))['seq']!),
-      write: async (key, store) => {
+      write: async (key, save) => {
         const id = randomUUID();
         const { seq } = await call('reserve', { key, id });
         await pause(1);
-        store(BigInt(seq!));
+        save(BigInt(seq!));
         const { outcome } = await call('settle', { key, id, seq });
         if (outcome === 'late') throw new Error(`${seq} was late`);
       },
@@ -203,11 +203,11 @@ const OPENERS: Readonly<Record<Protocol, (address: string, mayRetry: boolean) =>
     };
     return {
       next: async (key) => (await call('INCR', key)) as bigint,
-      write: async (key, store) => {
+      write: async (key, save) => {
         const fromMs = performance.now();
         const [ticket, seq] = (await call('SEQ.RESERVE', 'KEY', key)) as [string, string];
         await pause(1);
-        store(BigInt(seq));
+        save(BigInt(seq));
         const late = (await call('SEQ.SETTLE', ticket, Math.ceil(performance.now() - fromMs))) as Value[];
         if (late.length > 0) throw new Error(`${seq} was late`);
       },

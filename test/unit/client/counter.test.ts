@@ -12,12 +12,12 @@ import { tableOf } from './tables.ts';
 
 describe('client/counter', () => {
   let cluster: ScriptedCluster;
-  let stored: bigint[];
+  let saved: bigint[];
   let violations: MonotonicityViolation[];
 
   beforeEach(() => {
     cluster = new ScriptedCluster();
-    stored = [];
+    saved = [];
     violations = [];
     cluster.client.on('monotonicityViolation', (violation) => violations.push(violation));
   });
@@ -38,12 +38,12 @@ describe('client/counter', () => {
       return cluster.after(
         cluster.client
           .uid(1)
-          .write((seq) => sleep(cluster.clock, stored.push(seq) === 1 ? tookMs : 0), { repeatable: true }),
+          .write((seq) => sleep(cluster.clock, saved.push(seq) === 1 ? tookMs : 0), { repeatable: true }),
         30_000,
       );
     }
 
-    const rows: [name: string, script: ScriptedCluster['script'], tookMs: number, stored: bigint[]][] = [
+    const rows: [name: string, script: ScriptedCluster['script'], tookMs: number, saved: bigint[]][] = [
       [
         // Checks rule 46.
         'writes again if the owner reports late, regardless of the local clock',
@@ -72,7 +72,7 @@ describe('client/counter', () => {
       ],
       // Checks rule 46.
       ['measures the timeout from the first send', ['lost', reserved(5n), verdict('unknown', 0n)], 1_100, [5n, 9n]],
-      ['does not store under an expired reservation', [reserved(5n, 0), verdict('inTime', 5n)], 0, [9n]],
+      ['does not save under an expired reservation', [reserved(5n, 0), verdict('inTime', 5n)], 0, [9n]],
       ['does not count the time that settling takes', [reserved(5n), 'lost', verdict('unknown', 0n)], 1_900, [5n]],
     ];
     for (const [name, script, tookMs, expected] of rows) {
@@ -80,7 +80,7 @@ describe('client/counter', () => {
         cluster.table = { ...cluster.table, writeTimeoutMs: 60_000 };
         cluster.script = [...script, ...again];
         expect(await write(tookMs)).to.equal(expected.at(-1));
-        expect(stored).to.deep.equal(expected);
+        expect(saved).to.deep.equal(expected);
       });
     }
 
@@ -93,9 +93,9 @@ describe('client/counter', () => {
     });
 
     // Checks rule 46.
-    it('stores nothing under a number that is not reserved', async () => {
+    it('saves nothing under a number that is not reserved', async () => {
       cluster.script = [{ seq: 5n }, { seq: 5n }];
-      const write = cluster.client.uid(1).write(() => expect.fail('the record was stored'));
+      const write = cluster.client.uid(1).write(() => expect.fail('the record was saved'));
       expect(await cluster.after(write)).to.include({ code: 'PROTOCOL' });
     });
 
@@ -125,16 +125,16 @@ describe('client/counter', () => {
       let seq = 0n;
       cluster.answer = ({ kind }) => (kind === OP_KIND.reserve ? reserved(++seq) : verdict('late', seq));
       expect(await write(0)).to.include({ code: 'TIMEOUT', definite: false });
-      expect(stored).to.have.length(WRITE_ROUNDS_MAX);
+      expect(saved).to.have.length(WRITE_ROUNDS_MAX);
     });
 
-    it("aborts the store callback at its deadline, on the caller's signal, or on close()", async () => {
+    it("aborts the save callback at its deadline, on the caller's signal, or on close()", async () => {
       const controller = new AbortController();
-      const store = (_seq: bigint, signal: AbortSignal) =>
+      const save = (_seq: bigint, signal: AbortSignal) =>
         sleep(cluster.clock, 60_000, signal).then(() => signal.throwIfAborted());
       cluster.script = [reserved(1n, 500), reserved(2n), reserved(3n)];
       const [short, long, own] = [{}, {}, { signal: controller.signal }].map((options) =>
-        cluster.client.uid(1).write(store, options),
+        cluster.client.uid(1).write(save, options),
       );
       expect(await cluster.after(short!, 490)).to.equal('pending');
       expect(await cluster.after(short!, 10)).to.include({ code: 'TIMEOUT' });
@@ -155,7 +155,7 @@ describe('client/counter', () => {
       cluster.script = [{ seq: 6n }, reserved(5n), ...again];
       await cluster.after(cluster.client.next(1));
       await write(0);
-      expect(stored).to.deep.equal([9n]);
+      expect(saved).to.deep.equal([9n]);
     });
   });
 

@@ -27,8 +27,8 @@ export class ScriptedWrites extends ScriptedCluster {
     };
   }
 
-  write(store: StoreRecord = () => undefined, options?: WriteOptions): Promise<bigint> {
-    return this.client.uid(1).write(store, options);
+  write(save: StoreRecord = () => undefined, options?: WriteOptions): Promise<bigint> {
+    return this.client.uid(1).write(save, options);
   }
 
   /** Writes to the uids from 1 to `count` at once. */

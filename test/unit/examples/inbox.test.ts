@@ -4,7 +4,7 @@ import { MemorySeqServer } from 'seqsvr/testing';
 import { findProblems } from '../../../examples/inbox-sync/check.ts';
 import { Device, parsePage, toJson } from '../../../examples/inbox-sync/device.ts';
 import { inboxesOf } from '../../../examples/inbox-sync/inbox.ts';
-import type { Message, Store } from '../../../examples/inbox-sync/database.ts';
+import type { Message, Database } from '../../../examples/inbox-sync/database.ts';
 import { violation } from '../../harness/violation.ts';
 import '../../harness/built-package.ts';
 
@@ -81,8 +81,9 @@ describe('a long poll of examples/inbox-sync', () => {
       // The other rows are below the counter, but above the stable number.
       await client.uid(1).reserve();
       await client.uid(1).nextRange(rows.length);
-      const read: Store['read'] = async (_uid, { after, limit }) => rows.slice(Number(after), rowCount).slice(0, limit);
-      const page = await inboxesOf(client, { read } as Store).sync(1n, start, new AbortController().signal);
+      const read: Database['read'] = async (_uid, { after, limit }) =>
+        rows.slice(Number(after), rowCount).slice(0, limit);
+      const page = await inboxesOf(client, { read } as Database).sync(1n, start, new AbortController().signal);
       expect([page.messages.length, page.cursor], violation('paging skips rows')).to.deep.equal(expected);
     });
   }

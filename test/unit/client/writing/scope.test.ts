@@ -86,7 +86,7 @@ describe('client/writing/scope', () => {
     }
   });
 
-  it('awaits an array of promises from store', async () => {
+  it('awaits an array of promises from save', async () => {
     const call = client.scope(() => cluster.write(() => [cluster.sleep(100)]));
     expect([await cluster.after(call, 99), await cluster.after(call, 1)]).to.deep.equal(['pending', 1n]);
   });
@@ -98,14 +98,14 @@ describe('client/writing/scope', () => {
     'a large map of other values': (work) => new Map([...Array.from({ length: 5_000 }).entries(), [-1, work]]),
     'an array that a promise resolves with': (work) => [Promise.resolve([work])],
   }))
-    it(`awaits a promise in ${kind} from store, and fails with it`, async () => {
+    it(`awaits a promise in ${kind} from save, and fails with it`, async () => {
       const call = client.scope(() => cluster.write(() => wrap(cluster.sleep(100))));
       expect([await cluster.after(call, 99), await cluster.after(call, 1)]).to.deep.equal(['pending', 1n]);
       const failing = cluster.write(() => wrap(cluster.sleep(100).then(() => Promise.reject(new Error('refused')))));
       expect(await cluster.after(caught(failing), 100)).to.include({ message: 'refused' });
     });
 
-  it('does not run a query again that store returns in a nested array', async () => {
+  it('does not run a query again that save returns in a nested array', async () => {
     let runCount = 0;
     // oxlint-disable-next-line unicorn/no-thenable
     const query = { then: (resolve: () => void) => ((runCount += 1), resolve()) };
@@ -145,7 +145,7 @@ describe('client/writing/scope', () => {
   describe('after an error', () => {
     for (const [what, [run, ...ended]] of Object.entries<[() => Promise<unknown>, ...string[]]>({
       'lets the numbers of a failed scope expire': [() => transaction(fail)],
-      'lets the number of a failed store expire although the scope succeeds': [
+      'lets the number of a failed save expire although the scope succeeds': [
         () => transaction(() => caught(cluster.write(fail))),
         'settle 1',
       ],
@@ -170,7 +170,7 @@ describe('client/writing/scope', () => {
         'cancel 1',
         'cancel 2',
       ],
-      'cancels only the store that threw RolledBack': [() => transaction(() => cluster.write(rollBack)), 'cancel 2'],
+      'cancels only the save that threw RolledBack': [() => transaction(() => cluster.write(rollBack)), 'cancel 2'],
       'cancels only the scope that threw RolledBack': [() => transaction(() => transaction(rollBack)), 'cancel 2'],
       'cancels only the scope that wrapped RolledBack twice': [
         () => transaction(() => transaction(() => Promise.reject(new RolledBack(new RolledBack(failure))))),
@@ -229,7 +229,7 @@ describe('client/writing/scope', () => {
   describe('after its end', () => {
     for (const [what, start] of Object.entries({
       'starts later': () => cluster.sleep(100).then(() => cluster.write()),
-      'is still storing': () => cluster.write(commitAfter(100)),
+      'is still saving': () => cluster.write(commitAfter(100)),
     })) {
       it(`warns of a write that ${what}, and neither settles nor cancels it`, async () => {
         const writes: Promise<bigint>[] = [];
@@ -264,7 +264,7 @@ describe('client/writing/scope', () => {
       expect(cluster.ended).to.deep.equal(['settle 1', 'settle 2', 'settle 3']);
     });
 
-    it('prefers an explicit scope to the inherited one, also for writes inside store', async () => {
+    it('prefers an explicit scope to the inherited one, also for writes inside save', async () => {
       let scope: Scope | undefined;
       const call = client.scope((own) => ((scope = own), cluster.sleep(100)));
       const batch = () =>
@@ -279,19 +279,19 @@ describe('client/writing/scope', () => {
       expect(cluster.ended).to.have.length(4);
     });
 
-    it('passes a signal to store, and settles a commit although it was aborted', async () => {
+    it('passes a signal to save, and settles a commit although it was aborted', async () => {
       const controller = new AbortController();
-      const store = (_seq: bigint, signal: AbortSignal) => {
+      const save = (_seq: bigint, signal: AbortSignal) => {
         controller.abort();
         expect(signal.aborted).to.equal(true);
       };
-      const call = client.scope((scope) => cluster.write(store, { scope, signal: controller.signal }));
+      const call = client.scope((scope) => cluster.write(save, { scope, signal: controller.signal }));
       expect([await cluster.after(call), cluster.ended]).to.deep.equal([1n, ['settle 1']]);
     });
   });
 
   describe('with a slow database', () => {
-    it('fails a late store without repeating it, so that the transaction can roll back', async () => {
+    it('fails a late save without repeating it, so that the transaction can roll back', async () => {
       const call = client.scope(() => cluster.write(commitAfter(WRITE_TIMEOUT_MS)));
       const error = await cluster.after(call, WRITE_TIMEOUT_MS);
       expect(error).to.include({ code: 'TIMEOUT', retryable: true });
@@ -322,10 +322,10 @@ describe('client/writing/scope', () => {
 
     it('recovers from a stall of three write timeouts without adding load', async () => {
       const queue: (() => void)[] = [];
-      const store = () => new Promise<void>((resolve) => queue.push(resolve));
+      const save = () => new Promise<void>((resolve) => queue.push(resolve));
       const calls: Promise<unknown>[] = [];
       for (let second = 0; second < 70; second++) {
-        calls.push(caught(client.scope(() => cluster.write(store))));
+        calls.push(caught(client.scope(() => cluster.write(save))));
         await cluster.clock.elapse(1_000);
         for (const commit of queue.splice(0, second < 30 ? 0 : 2)) commit();
       }

@@ -89,7 +89,7 @@ describe('client/writing/transaction', () => {
   });
 
   // Checks rule 46.
-  it('starts no store after the work has failed', async () => {
+  it('starts no save after the work has failed', async () => {
     expect(
       await cluster.after(
         transaction(() => Promise.all([insert(), fail()])),
@@ -100,7 +100,7 @@ describe('client/writing/transaction', () => {
   });
 
   // Checks rule 46.
-  it('waits for a running store before the rollback', async () => {
+  it('waits for a running save before the rollback', async () => {
     await cluster.after(
       transaction(() => Promise.all([insert(100), cluster.sleep(10).then(fail)])),
       100,
@@ -108,7 +108,7 @@ describe('client/writing/transaction', () => {
     expect([...statements, ...cluster.ended]).to.deep.equal(['INSERT', 'ROLLBACK', 'cancel 1']);
   });
 
-  it('rolls back once the number of a hanging store has expired, and does not cancel it', async () => {
+  it('rolls back once the number of a hanging save has expired, and does not cancel it', async () => {
     const call = transaction(() => Promise.all([insert(2 * WRITE_TIMEOUT_MS), cluster.sleep(10).then(fail)]));
     expect(await cluster.after(call, WRITE_TIMEOUT_MS + 10)).to.equal(failure);
     await cluster.clock.elapse(WRITE_TIMEOUT_MS);
@@ -152,7 +152,7 @@ describe('client/writing/transaction', () => {
     'calls run after its end': async (run) => void caught(cluster.sleep(10).then(() => run(session))),
     'is no function': Promise.resolve() as never,
   }))
-    it(`rejects and stores nothing if begin ${what}`, async () => {
+    it(`rejects and saves nothing if begin ${what}`, async () => {
       expect(
         await cluster.after(
           transaction(() => insert(), begin),

@@ -26,14 +26,14 @@ describe('client/writing/write-limiter', () => {
   let writes: Promise<unknown>[];
 
   const commit = () => new Promise<void>((resolve) => queue.push(resolve));
-  const write = (store: StoreRecord = commit, options?: CallOptions): Promise<unknown> =>
+  const write = (save: StoreRecord = commit, options?: CallOptions): Promise<unknown> =>
     cluster.client
       .uid(1)
-      .write(store, { repeatable: true, ...options })
+      .write(save, { repeatable: true, ...options })
       .catch((error: unknown) => error);
 
-  async function start(count: number, store?: StoreRecord): Promise<void> {
-    writes.push(...Array.from({ length: count }, () => write(store)));
+  async function start(count: number, save?: StoreRecord): Promise<void> {
+    writes.push(...Array.from({ length: count }, () => write(save)));
     await cluster.clock.elapse(0);
   }
 
@@ -42,7 +42,7 @@ describe('client/writing/write-limiter', () => {
     await cluster.clock.elapse(0);
   }
 
-  /** Leaves `count` late records, of which the first are being stored again. */
+  /** Leaves `count` late records, of which the first are being saved again. */
   async function stall(count = LATE_SCORE_MAX): Promise<void> {
     await start(count);
     await cluster.clock.elapse(TIMEOUT_MS);
@@ -99,7 +99,7 @@ describe('client/writing/write-limiter', () => {
   });
 
   // Checks rule 46.
-  it('rewrites late records before new ones, and raises the limit by one for each fast store', async () => {
+  it('rewrites late records before new ones, and raises the limit by one for each fast save', async () => {
     await stall(3 * FIRST_LIMIT);
     const fresh = write(() => undefined);
     expect(queue).to.have.length(FIRST_LIMIT);
@@ -109,7 +109,7 @@ describe('client/writing/write-limiter', () => {
     expect(await cluster.after(fresh)).to.be.a('bigint');
   });
 
-  it('stops raising the limit when stores get slower', async () => {
+  it('stops raising the limit when saves get slower', async () => {
     await stall(20);
     await finish(1);
     await cluster.clock.elapse(TIMEOUT_MS / 3);
@@ -141,7 +141,7 @@ describe('client/writing/write-limiter', () => {
     expect(String(await cluster.after(writes.at(-1)!))).to.match(/IS committed.*closed/);
   });
 
-  it('replaces the permits of hung stores, and fails a rewrite after REPEAT_WAIT_MAX_MS', async () => {
+  it('replaces the permits of hung saves, and fails a rewrite after REPEAT_WAIT_MAX_MS', async () => {
     await stall(FIRST_LIMIT * (2 + REPEAT_WAIT_MAX_MS / TIMEOUT_MS));
     await cluster.clock.elapse(TIMEOUT_MS);
     expect(queue).to.have.length(2 * FIRST_LIMIT);
@@ -149,7 +149,7 @@ describe('client/writing/write-limiter', () => {
     expect(String(error)).to.match(/IS committed.*database is slow/);
   });
 
-  it('returns the permit when a reserve or a store fails', async () => {
+  it('returns the permit when a reserve or a save fails', async () => {
     await failSlowly();
     cluster.script = [{ seq: 0n, error: errorToDetail(new SeqError('OUT_OF_RANGE', 'no more numbers'), undefined) }];
     await start(2, () => Promise.reject(new Error('conflict')));
@@ -166,7 +166,7 @@ describe('client/writing/write-limiter', () => {
   });
 
   // Checks rule 46.
-  it('rejects immediately a write nested in a store callback that began before the limit', async () => {
+  it('rejects immediately a write nested in a save callback that began before the limit', async () => {
     let nested: unknown;
     await start(1, async () => {
       nested ??= await commit().then(() => write());
@@ -177,7 +177,7 @@ describe('client/writing/write-limiter', () => {
     expect(nested).to.include({ code: 'RESOURCE_EXHAUSTED' });
   });
 
-  it('limits writes that a store callback schedules to run after it has returned', async () => {
+  it('limits writes that a save callback schedules to run after it has returned', async () => {
     await failSlowly();
     await start(1, () => void sleep(cluster.clock, 5).then(() => Array.from({ length: 10 }, () => write())));
     await cluster.clock.elapse(5);

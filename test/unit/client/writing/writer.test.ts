@@ -28,7 +28,7 @@ const FAR = 101;
 describe('client/writing/writer', () => {
   let cluster: ScriptedCluster;
   let client: SeqClient;
-  let stored: bigint[][];
+  let saved: bigint[][];
   /** Replaces the usual answer to an operation, which it gets as text. */
   let override: (op: string) => Result | 'lost' | undefined;
 
@@ -40,11 +40,11 @@ describe('client/writing/writer', () => {
 
   function writeMany(
     uids: readonly number[],
-    store: StoreRecords = () => undefined,
+    save: StoreRecords = () => undefined,
     options?: CallOptions,
   ): Promise<bigint[]> {
     const counters = uids.map((uid) => client.uid(uid));
-    return client.writeMany(counters, (seqs, signal) => (stored.push(seqs), store(seqs, signal)), {
+    return client.writeMany(counters, (seqs, signal) => (saved.push(seqs), save(seqs, signal)), {
       repeatable: true,
       ...options,
     });
@@ -53,7 +53,7 @@ describe('client/writing/writer', () => {
   beforeEach(async () => {
     cluster = new ScriptedCluster();
     ({ client } = cluster);
-    stored = [];
+    saved = [];
     override = () => undefined;
     const table = tableOf(1, ['a:1', 'b:1']);
     cluster.table = { ...table, keySlots: makeKeySlots(1, new Uint8Array(16)), runs: [...table.runs, table.runs[0]!] };
@@ -74,7 +74,7 @@ describe('client/writing/writer', () => {
   afterEach(() => expectIdle(client, cluster.clock));
 
   describe('by default', () => {
-    it('runs a late store once, and reports its records with a LateCommit', async () => {
+    it('runs a late save once, and reports its records with a LateCommit', async () => {
       const [writes, seen] = [new ScriptedWrites(), [] as bigint[]];
       writes.verdicts.set(1n, 'late').set(3n, 'late');
       const errors = [
@@ -94,11 +94,11 @@ describe('client/writing/writer', () => {
     it('rejects a key that contains a UUID with capitals, and no other key with capitals', async () => {
       const uuid = '6f1c2a9e-4b7d-4e0a-9c3f-d2b8a5e71f04';
       const counter = client.key(`chat/${uuid}/${uuid.replace('f04', 'F04')}`);
-      const store = () => expect.fail('the record was stored');
+      const save = () => expect.fail('the record was saved');
       for (const call of [
-        counter.write(store),
+        counter.write(save),
         counter.reserve(),
-        client.writeMany([counter], store),
+        client.writeMany([counter], save),
         client.reserveMany([counter]),
       ])
         expect(String(await cluster.after(call))).to.include('a UUID in a key must be in lower case');
@@ -120,7 +120,7 @@ describe('client/writing/writer', () => {
     });
   });
 
-  describe('a store callback with lazy or pending results', () => {
+  describe('a save callback with lazy or pending results', () => {
     function* generator() {
       yield 1;
     }
@@ -130,19 +130,19 @@ describe('client/writing/writer', () => {
 
     // Checks rule 46.
     it('rejects a generator function before it reserves', async () => {
-      for (const store of [generator, asyncGenerator, generator.bind(undefined)])
-        expect(await cluster.after(client.uid(1).write(store))).to.include({ code: 'INVALID_ARGUMENT' });
+      for (const save of [generator, asyncGenerator, generator.bind(undefined)])
+        expect(await cluster.after(client.uid(1).write(save))).to.include({ code: 'INVALID_ARGUMENT' });
       expect(sent()).to.deep.equal([]);
     });
 
-    for (const [what, store] of Object.entries({
+    for (const [what, save] of Object.entries({
       'a generator': () => generator(),
       'an async generator': async () => asyncGenerator(),
       'an array of generators': () => [generator()],
       'promises of generators': () => [Promise.resolve(generator())],
     })) {
       it(`rejects, and neither settles nor cancels, if it returns ${what}`, async () => {
-        expect(await cluster.after(writeMany([1], store))).to.include({ code: 'INVALID_ARGUMENT', definite: false });
+        expect(await cluster.after(writeMany([1], save))).to.include({ code: 'INVALID_ARGUMENT', definite: false });
         expect(sent()).to.deep.equal(['reserve 1']);
       });
     }
@@ -195,9 +195,9 @@ describe('client/writing/writer', () => {
   });
 
   describe('writeMany', () => {
-    it('reserves, stores once and settles, in two frames to each owner', async () => {
+    it('reserves, saves once and settles, in two frames to each owner', async () => {
       expect(await cluster.after(writeMany([1, 2, FAR]))).to.deep.equal([1n, 2n, 3n]);
-      expect(stored).to.deep.equal([[1n, 2n, 3n]]);
+      expect(saved).to.deep.equal([[1n, 2n, 3n]]);
       expect(sent()).to.deep.equal([
         'reserve 1',
         'reserve 2',
@@ -217,10 +217,10 @@ describe('client/writing/writer', () => {
     });
 
     // Checks rule 46.
-    it('stores again with new numbers for the late counters only', async () => {
+    it('saves again with new numbers for the late counters only', async () => {
       override = (op) => (op === 'settle 2 #2' ? late(2n) : undefined);
       expect(await cluster.after(writeMany([1, 2, FAR]))).to.deep.equal([1n, 4n, 3n]);
-      expect(stored.map(String)).to.deep.equal(['1,2,3', '1,4,3']);
+      expect(saved.map(String)).to.deep.equal(['1,2,3', '1,4,3']);
       expect(sent().slice(6)).to.deep.equal(['reserve 2', 'settle 2 #4']);
       expect(cluster.ops[6]!.id).not.to.equal(cluster.ops[1]!.id);
     });
@@ -238,7 +238,7 @@ describe('client/writing/writer', () => {
       }
       expect(counts).to.deep.equal([1, 1, 2]);
       expect(warnings[0]).to.match(
-        /^a record of uid 7 was late, so it is stored again .* --write-timeout'.*#a-writer-is-slow$/,
+        /^a record of uid 7 was late, so it is saved again .* --write-timeout'.*#a-writer-is-slow$/,
       );
       await own.client.close();
     });
@@ -246,15 +246,15 @@ describe('client/writing/writer', () => {
     it("judges lateness by each reservation's duration if the verdicts are unknown", async () => {
       const unknown = { seq: 0n, kind: RESULT_KIND.unknown };
       cluster.script = [reserved(1n, 3_000), reserved(2n, 1_000), unknown, unknown, reserved(3n)];
-      const store = () => sleep(cluster.clock, stored.length === 1 ? 1_500 : 0);
-      expect(await cluster.after(writeMany([1, 2], store), 2_000)).to.deep.equal([1n, 3n]);
+      const save = () => sleep(cluster.clock, saved.length === 1 ? 1_500 : 0);
+      expect(await cluster.after(writeMany([1, 2], save), 2_000)).to.deep.equal([1n, 3n]);
     });
 
     // Checks rule 46.
-    it('cancels all numbers and reserves again before storing if one has already expired', async () => {
+    it('cancels all numbers and reserves again before saving if one has already expired', async () => {
       cluster.script = [reserved(5n), reserved(6n, 0), late(5n), late(6n), reserved(7n), reserved(8n)];
       await cluster.after(writeMany([1, 2]));
-      expect(stored).to.deep.equal([[7n, 8n]]);
+      expect(saved).to.deep.equal([[7n, 8n]]);
       expect(sentOf('cancel')).to.deep.equal(['cancel 1 #5', 'cancel 2 #6']);
     });
 
@@ -262,7 +262,7 @@ describe('client/writing/writer', () => {
       override = (op) => ({ 'reserve 2': refusal, 'reserve 101': 'lost' as const })[op];
       expect(await cluster.after(writeMany([1, 2, FAR]))).to.include({ code: 'OUT_OF_RANGE' });
       await cluster.clock.elapse(HOLD_MAX_MS);
-      expect([stored, sentOf('cancel')]).to.deep.equal([[], ['cancel 1 #1', 'cancel 101']]);
+      expect([saved, sentOf('cancel')]).to.deep.equal([[], ['cancel 1 #1', 'cancel 101']]);
     });
 
     // Checks rule 46.
@@ -278,7 +278,7 @@ describe('client/writing/writer', () => {
       await cluster.after(call, 1);
       expect(sentOf('cancel')).to.deep.equal(['cancel 1 #1', 'cancel 101']);
       expect(await cluster.after(call, 3_500)).to.deep.equal([3n, 4n]);
-      expect([stored, sentOf('cancel').at(-1)]).to.deep.equal([[[3n, 4n]], 'cancel 101 #2']);
+      expect([saved, sentOf('cancel').at(-1)]).to.deep.equal([[[3n, 4n]], 'cancel 101 #2']);
     });
 
     it('keeps a frame of settles, with room for floors, within 64 KiB', async () => {
@@ -321,22 +321,22 @@ describe('client/writing/writer', () => {
       expect(reservations).to.deep.equal({ id: cluster.ops[0]!.id, seqs: [5n, 6n, 5n], lastsMs: 1_000 });
     });
 
-    it('rejects with TIMEOUT without storing if every reservation arrives expired', async () => {
+    it('rejects with TIMEOUT without saving if every reservation arrives expired', async () => {
       override = (op) => (op.startsWith('reserve') ? reserved(BigInt(cluster.ops.length), 0) : undefined);
-      expect([await cluster.after(writeMany([1]).catch((error: SeqError) => error.code)), stored]).to.deep.equal([
+      expect([await cluster.after(writeMany([1]).catch((error: SeqError) => error.code)), saved]).to.deep.equal([
         'TIMEOUT',
         [],
       ]);
     });
 
     it('refuses invalid arguments without sending anything', async () => {
-      const [one, store] = [[client.uid(1)], () => undefined];
+      const [one, save] = [[client.uid(1)], () => undefined];
       const calls = [
         ...[[], Array.from({ length: 1_001 }, () => client.uid(1)), [1], [undefined], client.uid(1), undefined].map(
-          (counters) => client.writeMany(counters as never, store),
+          (counters) => client.writeMany(counters as never, save),
         ),
         client.writeMany(one, undefined as never),
-        ...[{ floor: 1n }, { timeoutMs: 0 }, null].map((options) => client.writeMany(one, store, options as never)),
+        ...[{ floor: 1n }, { timeoutMs: 0 }, null].map((options) => client.writeMany(one, save, options as never)),
         client.uid(1).settle('a', { cancel: 'yes' as never }),
       ].map((call) => call.catch((error: unknown) => error));
       for (const error of await Promise.all(calls)) expect(error).to.include({ code: 'INVALID_ARGUMENT' });
@@ -377,7 +377,7 @@ describe('client/writing/writer', () => {
     // Checks rule 46.
     it('reports in its error that a late record is committed if the rewrite is rolled back', async () => {
       override = (op) => (op === 'settle 2 #2' ? late(2n) : undefined);
-      const error = await cluster.after(writeMany([1, 2], () => stored.length > 1 && rollBack()));
+      const error = await cluster.after(writeMany([1, 2], () => saved.length > 1 && rollBack()));
       expect(error).to.include({ code: 'TIMEOUT', definite: false, cause });
       expect(error).to.have.property('message').that.includes('uid 2 IS committed');
       expect(sentOf('cancel')).to.deep.equal(['cancel 2 #3']);
@@ -400,17 +400,17 @@ describe('client/writing/writer', () => {
       await cluster.after(call, HOLD_MAX_MS);
       controller.abort();
       expect(await cluster.after(call)).to.include({ code: 'ABORTED' });
-      expect([stored, sent()]).to.deep.equal([[], ['reserve 1', 'cancel 1']]);
+      expect([saved, sent()]).to.deep.equal([[], ['reserve 1', 'cancel 1']]);
     });
 
     // Checks rule 46.
-    it('is passed on to a running store callback, whose number is still settled after it commits', async () => {
-      const store: StoreRecords = async (_seqs, signal) => {
+    it('is passed on to a running save callback, whose number is still settled after it commits', async () => {
+      const save: StoreRecords = async (_seqs, signal) => {
         controller.abort('gone');
         expect(signal.reason).to.equal('gone');
         await sleep(cluster.clock, 100);
       };
-      expect(await cluster.after(writeMany([1], store, { signal: controller.signal }), 100)).to.deep.equal([1n]);
+      expect(await cluster.after(writeMany([1], save, { signal: controller.signal }), 100)).to.deep.equal([1n]);
       expect(sent()).to.deep.equal(['reserve 1', 'settle 1 #1']);
     });
 
@@ -445,7 +445,7 @@ describe('client/writing/writer', () => {
       expect(sent().slice(3)).to.deep.equal(['settle 1 #1', 'settle 101 #2']);
     });
 
-    it('frees the number of a store that rolls back on its signal', async () => {
+    it('frees the number of a save that rolls back on its signal', async () => {
       const write = writeMany([1], (_seqs, signal) =>
         sleep(cluster.clock, 1_000, signal).then(() => Promise.reject(new RolledBack(signal.reason))),
       );

@@ -113,7 +113,14 @@ describe("a gateway's streams", () => {
       stream.send({ add: [{ watchId: 1, counter: counterOf(uid), after: 0n, early: false }] });
     const tell = (latest: bigint, stable?: bigint) => {
       for (const subscriber of subscribers)
-        subscriber.onStability({ type: 'stability', stable, latest, latestStableInMs: 60_000, recent: [], epoch: toEpoch(1) });
+        subscriber.onStability({
+          type: 'stability',
+          stable,
+          latest,
+          latestStableInMs: 60_000,
+          recent: [],
+          epoch: toEpoch(1),
+        });
     };
     beforeEach(() => {
       [stream, subscribers, isReady] = [new FakeWatch(SEQ_SERVICE.watch as never), new Set(), true];
