@@ -367,7 +367,7 @@ function warningOf({ name, state, condition, isHeard }: NodeView): string[] {
  */
 export function sharedAddressProblems(allocs: readonly { readonly id: string; readonly address: string }[]): string[] {
   const idsByAddress = new Map<string, string[]>();
-  for (const { id, address } of allocs) idsByAddress.set(address, [...(idsByAddress.get(address) ?? []), id]);
+  for (const { id, address } of allocs) idsByAddress.getOrInsert(address, []).push(id);
   return [...idsByAddress]
     .filter(([, ids]) => ids.length > 1)
     .map(

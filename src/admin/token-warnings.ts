@@ -22,7 +22,7 @@ export function tokensIn(answers: readonly { readonly status: GetStatusResponse 
 /** Returns one sentence that groups the nodes by their tokens, or none if all have the same. */
 export function tokenWarnings(nodes: readonly NodeTokens[]): string[] {
   const groups = new Map<number, NodeTokens[]>();
-  for (const node of nodes) groups.set(node.checksum, [...(groups.get(node.checksum) ?? []), node]);
+  for (const node of nodes) groups.getOrInsert(node.checksum, []).push(node);
   if (groups.size < 2) return [];
   const parts = [...groups.values()].map((group) => {
     const count = group[0]?.count;

@@ -84,9 +84,7 @@ function currentPlacement({ ranges, targets }: BalanceInput): RangesByOwner {
   for (const range of ranges) {
     const { ownerIncarnation } = range.owned;
     if (ownerIncarnation === undefined) continue;
-    const own = placement.get(ownerIncarnation);
-    if (own === undefined) placement.set(ownerIncarnation, [range]);
-    else own.push(range);
+    placement.getOrInsert(ownerIncarnation, []).push(range);
   }
   return placement;
 }

@@ -81,12 +81,7 @@ export class Liveness {
   }
 
   #waitOf(incarnation: Incarnation): LeaseWait {
-    let wait = this.#waits.get(incarnation);
-    if (wait === undefined) {
-      wait = new LeaseWait(this.#leadingSince);
-      this.#waits.set(incarnation, wait);
-    }
-    return wait;
+    return this.#waits.getOrInsertComputed(incarnation, () => new LeaseWait(this.#leadingSince));
   }
 }
 

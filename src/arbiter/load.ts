@@ -69,9 +69,7 @@ export class LoadTracker {
     this.#smooth(section, callsPerSecond, entry);
     // A section keeps its load when it changes owner.
     if (known !== undefined && known.by !== entry.by) this.#sectionsOf.get(known.by)?.delete(section);
-    const own = this.#sectionsOf.get(entry.by);
-    if (own === undefined) this.#sectionsOf.set(entry.by, new Set([section]));
-    else own.add(section);
+    this.#sectionsOf.getOrInsertComputed(entry.by, () => new Set()).add(section);
   }
 
   #decay(section: SectionId, entry: LoadEntry): void {

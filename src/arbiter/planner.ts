@@ -319,15 +319,15 @@ function assignToSuccessors(
   const groupOf = (owner: AllocId | undefined): { readonly ranges: WeightedRange[] } => {
     const successors = successorsOf(input, owner);
     const key = successors.map(({ id }) => id).join();
-    const group = groups.get(key) ?? { targets: successors.flatMap(({ id }) => targetOf.get(id) ?? []), ranges: [] };
-    groups.set(key, group);
-    return group;
+    return groups.getOrInsertComputed(key, () => ({
+      targets: successors.flatMap(({ id }) => targetOf.get(id) ?? []),
+      ranges: [],
+    }));
   };
   const byOwner = new Map<AllocId | undefined, { readonly ranges: WeightedRange[] }>();
   for (const range of ranges) {
     const { ownerId: owner } = range.owned;
-    const group = byOwner.get(owner) ?? groupOf(owner);
-    byOwner.set(owner, group);
+    const group = byOwner.getOrInsertComputed(owner, () => groupOf(owner));
     group.ranges.push(range);
   }
   return [...groups.values()].flatMap((group) =>

@@ -166,12 +166,8 @@ function pauseMsIfBusy(error: unknown, attempt: number): number {
 }
 
 async function syncPath(path: string): Promise<void> {
-  const handle = await open(path, flagsForSync());
-  try {
-    await syncFile(handle);
-  } finally {
-    await handle.close();
-  }
+  await using handle = await open(path, flagsForSync());
+  await syncFile(handle);
 }
 
 function syncDirectorySync(path: string): void {

@@ -141,9 +141,7 @@ export class RoundRobin<Item> {
   }
 
   push(item: Item, flow: string): void {
-    const items = this.#flows.get(flow);
-    if (items === undefined) this.#flows.set(flow, [item]);
-    else items.push(item);
+    this.#flows.getOrInsert(flow, []).push(item);
   }
 
   /** Takes the oldest item of the first flow and moves that flow to the end. */

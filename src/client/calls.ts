@@ -196,12 +196,10 @@ export class Calls {
   }
 
   #readerShareOf(connection: SetConnection): ReaderShare {
-    let share = this.#readerShares.get(connection);
-    if (share === undefined) {
-      share = new ReaderShare(this.#config.clock, () => this.#readerShares.size);
-      this.#readerShares.set(connection, share);
-    }
-    return share;
+    return this.#readerShares.getOrInsertComputed(
+      connection,
+      () => new ReaderShare(this.#config.clock, () => this.#readerShares.size),
+    );
   }
 
   /** Sends the first attempt of a call. Returns `undefined` if the call needs a scope. */

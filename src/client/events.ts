@@ -36,8 +36,7 @@ export class Emitter<Events> {
 
   /** Calls `handle` for each event of that name until the returned function is called. */
   on<Name extends keyof Events>(name: Name, handle: (event: Events[Name]) => void): () => void {
-    const handlers = this.#handlers.get(name) ?? new Set();
-    this.#handlers.set(name, handlers);
+    const handlers = this.#handlers.getOrInsertComputed(name, () => new Set());
     // The wrapper keeps two subscriptions of the same function independent.
     const listener = (event: Events[Name]): void => handle(event);
     handlers.add(listener);

@@ -63,7 +63,5 @@ async function sendChunk(scope: CallScope, batch: BatchCall, chunk: Chunk, send:
 
 /** Adds an item to the group of its destination. */
 export function pushTo<Key, Item>(groups: Map<Key, Item[]>, key: Key, item: Item): void {
-  const items = groups.get(key);
-  if (items === undefined) groups.set(key, [item]);
-  else items.push(item);
+  groups.getOrInsert(key, []).push(item);
 }

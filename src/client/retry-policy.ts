@@ -272,12 +272,7 @@ export class BatchCall {
   }
 
   #failuresOf(index: number): CallFailures {
-    let failures = this.#failures.get(index);
-    if (failures === undefined) {
-      failures = new CallFailures();
-      this.#failures.set(index, failures);
-    }
-    return failures;
+    return this.#failures.getOrInsertComputed(index, () => new CallFailures());
   }
 }
 

@@ -24,7 +24,7 @@ export interface ShutdownSignals {
   /** Resolves with the reason of the first request. */
   readonly requested: Promise<string>;
   /** Removes the handlers, so that the signals terminate the process again. */
-  dispose(): void;
+  [Symbol.dispose](): void;
 }
 
 interface ShutdownOptions {
@@ -47,7 +47,7 @@ export function listenForShutdown({
   isAtTerminal = hasTerminal(),
   parentPid = () => process.ppid,
 }: ShutdownOptions): ShutdownSignals {
-  const { promise, resolve } = deferred();
+  const { promise, resolve } = Promise.withResolvers<string>();
   let firstMs: number | undefined;
   const request = (reason: string): void => {
     if (firstMs === undefined) {
@@ -73,7 +73,7 @@ export function listenForShutdown({
   });
   return {
     requested: promise,
-    dispose: () => {
+    [Symbol.dispose]: () => {
       stopWatching();
       for (const [signal, handle] of handlers) process.off(signal, handle);
     },
@@ -156,12 +156,4 @@ function readProc(pid: number, file: 'cmdline' | 'stat'): string | undefined {
     if (error instanceof Error && 'code' in error) return undefined;
     throw error;
   }
-}
-
-function deferred(): { readonly promise: Promise<string>; readonly resolve: (reason: string) => void } {
-  let resolve: (reason: string) => void = () => undefined;
-  const promise = new Promise<string>((fulfil) => {
-    resolve = fulfil;
-  });
-  return { promise, resolve };
 }

@@ -350,8 +350,7 @@ export class Backend {
   /** The event loop is shared too. A caller gets no more turns for having more connections. */
   #takeTurn({ name, connection = '' }: Holder): Promise<void> | undefined {
     if (this.#turns.tryStart()) return undefined;
-    const waiting = this.#waitingForTurns.get(name) ?? new RoundRobin();
-    this.#waitingForTurns.set(name, waiting);
+    const waiting = this.#waitingForTurns.getOrInsertComputed(name, () => new RoundRobin());
     this.#turns.enqueue(() => {
       waiting.shift()?.();
       if (waiting.isEmpty) this.#waitingForTurns.delete(name);

@@ -89,8 +89,7 @@ export class Budget {
     if (!this.#queues.has(key) && this.#tryTake(holder, amount)) return undefined;
     if (limit.signal?.aborted) return Promise.reject(callerLeftError());
     if (!this.#waiting.allows(holder, amount)) return Promise.reject(this.#refusal(holder));
-    const queue = this.#queues.get(key) ?? new Set<BudgetWaiter>();
-    this.#queues.set(key, queue);
+    const queue = this.#queues.getOrInsertComputed(key, () => new Set<BudgetWaiter>());
     this.#waiting.add(holder, amount);
     return new Promise((resolve, reject) => {
       const finish = (error?: SeqError): void => {

@@ -167,8 +167,7 @@ export class GroupAdmin implements MembershipAdmin {
       this.#goals.delete(id);
       return false;
     }
-    const goal = this.#goals.get(id) ?? raft.log.commitIndex;
-    this.#goals.set(id, goal);
+    const goal = this.#goals.getOrInsert(id, raft.log.commitIndex);
     const { matchIndex, fault } = this.#viewOf(member);
     return matchIndex >= goal && fault === undefined;
   }

@@ -24,11 +24,6 @@ export class SharedProposals<Outcome> {
     // The leader stamps each attempt with the time of its arrival.
     const unstamped = 'atMs' in command ? encodeCommand({ ...command, atMs: 0 }) : data;
     const key = Buffer.from(unstamped).toString('latin1');
-    let outcome = this.#pending.get(key);
-    if (outcome === undefined) {
-      outcome = this.#propose(data).finally(() => this.#pending.delete(key));
-      this.#pending.set(key, outcome);
-    }
-    return outcome;
+    return this.#pending.getOrInsertComputed(key, () => this.#propose(data).finally(() => this.#pending.delete(key)));
   }
 }

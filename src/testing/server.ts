@@ -313,9 +313,7 @@ export class MemorySeqServer {
     const frameFault = opCount > 1 ? this.#begin('nextMany') : undefined;
     for (let index = 0; index < opCount; index++) {
       const fault = this.#begin(counts?.low(index) === 0 ? 'current' : 'next') ?? frameFault;
-      const indexes = groups.get(fault) ?? [];
-      indexes.push(index);
-      groups.set(fault, indexes);
+      groups.getOrInsert(fault, []).push(index);
     }
     return groups;
   }

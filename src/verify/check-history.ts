@@ -95,11 +95,8 @@ function byCounter(
   for (const [index, operation] of columns.operations.entries()) {
     const { outcome, call } = operation;
     const counter = counterOf(operation);
-    if (group?.counter !== counter) group = groups.get(counter);
-    if (group === undefined) {
-      group = { counter, ranges: [], values: [], unknowns: [] };
-      groups.set(counter, group);
-    }
+    if (group?.counter !== counter)
+      group = groups.getOrInsertComputed(counter, () => ({ counter, ranges: [], values: [], unknowns: [] }));
     if (outcome.type === 'unknown' && call !== 'current') {
       counts.unknown += 1;
       group.unknowns.push(operation);

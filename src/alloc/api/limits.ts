@@ -212,9 +212,9 @@ export class AdvanceLimiter {
   }
 
   #bucketOfSection(allocator: SectionAllocator, nowMs: number): TokenBucket {
-    const bucket = this.#sectionBuckets.get(allocator) ?? bucketOf(this.#limits.sectionLiftPerSecond, nowMs);
-    this.#sectionBuckets.set(allocator, bucket);
-    return bucket;
+    return this.#sectionBuckets.getOrInsertComputed(allocator, () =>
+      bucketOf(this.#limits.sectionLiftPerSecond, nowMs),
+    );
   }
 
   #bucketOfUid(key: string, nowMs: number): TokenBucket {

@@ -120,9 +120,7 @@ export class PendingOperations {
   async run(): Promise<void> {
     const bySection = new Map<SectionId, WaitingOp[]>();
     for (const op of this.#options.waiting) {
-      const others = bySection.get(op.request.counter.section);
-      if (others === undefined) bySection.set(op.request.counter.section, [op]);
-      else others.push(op);
+      bySection.getOrInsert(op.request.counter.section, []).push(op);
     }
     await Promise.all([...bySection.values()].map((ops) => this.#serveInOrder(ops)));
     // The last flush is already queued and runs first.

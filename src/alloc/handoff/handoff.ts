@@ -71,7 +71,7 @@ export class HandoffCoordinator {
   /** The sections whose counters are being fetched, and since when they have waited. */
   readonly #installing = new Map<SectionId, number>();
   /** The awaited sections for which calls are waiting. */
-  readonly #waiters = new Map<SectionId, { readonly done: Promise<void>; readonly wake: () => void }>();
+  readonly #waiters = new Map<SectionId, PromiseWithResolvers<void>>();
   /** The sections to try again. Those with waiting calls have their own queue, so they do not wait behind thousands. */
   readonly #due = new Set<SectionId>();
   readonly #urgent = new Set<SectionId>();
@@ -156,14 +156,10 @@ export class HandoffCoordinator {
   installing(section: SectionId): Promise<void> | undefined {
     if (!this.isInstalling(section)) return undefined;
     if (!this.#waiters.has(section)) {
-      let wake = (): void => {};
-      const done = new Promise<void>((resolve) => {
-        wake = resolve;
-      });
-      this.#waiters.set(section, { done, wake });
+      this.#waiters.set(section, Promise.withResolvers());
       this.#enqueue(this.#urgent, section);
     }
-    return this.#waiters.get(section)?.done;
+    return this.#waiters.get(section)?.promise;
   }
 
   /** Sections that wait for their counters. */
@@ -174,7 +170,7 @@ export class HandoffCoordinator {
   stop(): void {
     this.#isStopped = true;
     this.#receiver.stop();
-    for (const { wake } of this.#waiters.values()) wake();
+    for (const { resolve } of this.#waiters.values()) resolve();
   }
 
   async #forceRelease(beganMs: number): Promise<void> {
@@ -234,7 +230,7 @@ export class HandoffCoordinator {
       return;
     }
     this.#installing.delete(section);
-    this.#waiters.get(section)?.wake();
+    this.#waiters.get(section)?.resolve();
     this.#waiters.delete(section);
   }
 

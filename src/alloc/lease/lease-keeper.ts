@@ -142,10 +142,7 @@ export class LeaseKeeper {
   catchUp(): Promise<boolean> {
     if (this.#isStopped) return Promise.resolve(false);
     if (this.#catchUp === undefined) {
-      let settle: CatchUp['settle'] = () => {};
-      const outcome = new Promise<boolean>((resolve) => {
-        settle = resolve;
-      });
+      const { promise: outcome, resolve: settle } = Promise.withResolvers<boolean>();
       const delayMs = Math.max(0, this.#sentAtMs + CATCH_UP_INTERVAL_MIN_MS - this.#clock.nowMs());
       this.#catchUp = { outcome, settle, cancelTimer: this.#clock.after(delayMs, () => this.#send()) };
     }

@@ -54,12 +54,8 @@ export async function withSession<Result>(
   work: (session: ClusterSession) => Promise<Result>,
 ): Promise<Result> {
   if (args.skipsProbe !== true) await probe(args, systemClock);
-  const session = new ClusterSession({ ...args, timeoutMs: withinTimeout(args, args.timeoutMs) });
-  try {
-    return await work(session);
-  } finally {
-    await session.close();
-  }
+  await using session = new ClusterSession({ ...args, timeoutMs: withinTimeout(args, args.timeoutMs) });
+  return await work(session);
 }
 
 /** A command's access to the nodes, the leader and the counters of a cluster. Connections open on first use. */
@@ -113,6 +109,10 @@ export class ClusterSession {
   async newClientCore(): Promise<ClientCore> {
     const { connectCore } = await import('./client-core.ts');
     return this.#connect(connectCore);
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
   }
 
   async close(): Promise<void> {

@@ -105,14 +105,12 @@ export function watchDataDir(options: {
   readonly pidFile: Pick<PidFile, 'isOwned'>;
   readonly logFiles: readonly string[];
 }): DataDirWatch {
-  let stop: () => void = () => undefined;
-  const gone = new Promise<string>((resolve) => {
-    stop = every(options.clock, CHECK_EVERY_MS, () => {
-      for (const file of options.logFiles) rotateLog(file);
-      if (!options.pidFile.isOwned) resolve('its data folder was deleted');
-    });
+  const { promise: gone, resolve } = Promise.withResolvers<string>();
+  const stop = every(options.clock, CHECK_EVERY_MS, () => {
+    for (const file of options.logFiles) rotateLog(file);
+    if (!options.pidFile.isOwned) resolve('its data folder was deleted');
   });
-  return { gone, stop: () => stop() };
+  return { gone, stop };
 }
 
 /**

@@ -95,13 +95,9 @@ export async function dev(args: DevOptions, output: Output): Promise<number> {
   const proxy = await TcpProxy.open({ port: options.port, clock: systemClock, targets: () => backends.ports() });
   try {
     withPathErrors(args.data, () => makeFolder(options.data));
-    const pidFile = withPathErrors(args.data, () => PidFile.acquire(pidPath));
-    try {
-      await reapOrphans(pidFile.orphans, systemClock);
-      return await runCluster(options, { backends, proxy, pidFile, output });
-    } finally {
-      pidFile.release();
-    }
+    using pidFile = withPathErrors(args.data, () => PidFile.acquire(pidPath));
+    await reapOrphans(pidFile.orphans, systemClock);
+    return await runCluster(options, { backends, proxy, pidFile, output });
   } finally {
     await proxy.close();
   }
@@ -227,10 +223,10 @@ async function superviseUntilShutdown(
   const startupAbort = new AbortController();
   const forceExit = (): never => {
     supervisor.killAll();
-    pidFile.release();
+    pidFile[Symbol.dispose]();
     process.exit(EXIT.interrupted);
   };
-  const signals = listenForShutdown({ clock, onSecondSignal: forceExit });
+  using signals = listenForShutdown({ clock, onSecondSignal: forceExit });
   const startUp = async (): Promise<string> => {
     await supervisor.start('store');
     const creation = { endpoints: stores, timeoutMs: SERVING_LIMIT_MS, skipsProbe: true };
@@ -258,7 +254,6 @@ async function superviseUntilShutdown(
   } finally {
     startupAbort.abort();
     await Promise.all([playground.close(), supervisor.stop()]);
-    signals.dispose();
   }
 }
 

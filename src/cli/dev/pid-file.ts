@@ -64,7 +64,7 @@ export class PidFile {
     ignoreSystemErrors(() => replaceFileSync(this.#path, this.#text(pids), { isDurable: false, temporary }));
   }
 
-  release(): void {
+  [Symbol.dispose](): void {
     if (this.isOwned) rmSync(this.#path, { force: true });
   }
 

@@ -196,8 +196,7 @@ export class HashComparison {
       // A store that was reached at two addresses must not confirm its own hash.
       if (stores.some((other) => other !== store && other.address === store.store.address)) continue;
       this.#last.set(store.address, store);
-      const at = this.#seen.get(appliedIndex) ?? new Map<string, string>();
-      this.#seen.set(appliedIndex, at.set(store.address, stateHash));
+      this.#seen.getOrInsert(appliedIndex, new Map()).set(store.address, stateHash);
     }
   }
 

@@ -145,10 +145,8 @@ export function mergeSamples(samples: readonly SampleCallsResponse[]): {
     for (const { caller, forwarder, callCount, numberCount, plainCount, settleCount } of callers) {
       if (counter === undefined || byNode.has(forwarder)) continue;
       if (forwarder !== '') unsampled.add(forwarder);
-      const known = byCounter.get(counter.value) ?? [];
       const counts = { calls: callCount, numbers: numberCount, plainNumbers: plainCount, settles: settleCount };
-      known.push({ caller: caller || OTHERS, ...counts });
-      byCounter.set(counter.value, known);
+      byCounter.getOrInsert(counter.value, []).push({ caller: caller || OTHERS, ...counts });
     }
   }
   const counters = [...byCounter].map(([name, known]): BusyCounter => {

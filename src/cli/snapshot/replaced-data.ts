@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs';
-import { cp, mkdtemp, rm } from 'node:fs/promises';
+import { cp, mkdtempDisposable } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { CountersFile } from '../../alloc/handoff/counters-file.ts';
@@ -148,11 +148,7 @@ export async function readCopy(dataDir: string, beside = dataDir): Promise<Store
 
 /** Opening a database rewrites its files, and the original must stay as it is. */
 async function onCopy<Value>(dataDir: string, beside: string, read: (copy: string) => Promise<Value>): Promise<Value> {
-  const copy = await mkdtemp(`${beside}.probe-`);
-  try {
-    await cp(dataDir, copy, { recursive: true, dereference: true });
-    return await read(copy);
-  } finally {
-    await rm(copy, { recursive: true });
-  }
+  await using copy = await mkdtempDisposable(`${beside}.probe-`);
+  await cp(dataDir, copy.path, { recursive: true, dereference: true });
+  return await read(copy.path);
 }

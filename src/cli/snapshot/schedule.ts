@@ -62,7 +62,7 @@ export async function snapshotSchedule(
   // Write the metrics first, so that an unwritable path fails at startup.
   await writeMetrics(args.metricsFile, folder, failureCount);
   const stop = new AbortController();
-  const signals = listen({ clock, onSecondSignal: () => process.exit(EXIT.interrupted) });
+  using signals = listen({ clock, onSecondSignal: () => process.exit(EXIT.interrupted) });
   void signals.requested.then((reason) => stop.abort(reason));
   let checkProblem: string | undefined;
   const check = async (stateHash: string): Promise<boolean> => {
@@ -73,33 +73,29 @@ export async function snapshotSchedule(
     checkProblem = problem;
     return answer === true;
   };
-  try {
-    let failure: Error | undefined;
-    let dueMs = args.isOnce ? 0 : await untilDueMs(folder, args.everyMs);
-    for (;;) {
-      // A failed backup is due anyway, and is not retried any sooner.
-      const hash = failure === undefined ? newestHash : undefined;
-      await waitUntilDue(dueMs, { clock, signal: stop.signal, check: async () => hash !== undefined && check(hash) });
-      if (stop.signal.aborted) return await finalExitCode(folder, args, voices.output);
-      failure = await failureOf(async () => {
-        newestHash = await takeBackup(folder, args, voices);
-      });
-      const hasGood = newestHash !== undefined;
-      if (failure !== undefined) failureCount += 1;
-      const metricsError = await failureOf(() => writeMetrics(args.metricsFile, folder, failureCount));
-      if (metricsError !== undefined)
-        voices.output.talk(`warning: the metrics file was not written: ${metricsError.message}`);
-      if (failure !== undefined && (args.isOnce || !hasGood)) {
-        voices.output.talk(`error: backup failed; ${folder} has ${hasGood ? 'older ones' : 'no good snapshot'}`);
-        throw failure;
-      }
-      if (args.isOnce) return EXIT.ok;
-      dueMs = nextDelayMs(args.everyMs, failure !== undefined);
-      if (failure !== undefined)
-        voices.output.talk(`error: backup failed, next try in ${formatDuration(dueMs)}: ${failure.message}`);
+  let failure: Error | undefined;
+  let dueMs = args.isOnce ? 0 : await untilDueMs(folder, args.everyMs);
+  for (;;) {
+    // A failed backup is due anyway, and is not retried any sooner.
+    const hash = failure === undefined ? newestHash : undefined;
+    await waitUntilDue(dueMs, { clock, signal: stop.signal, check: async () => hash !== undefined && check(hash) });
+    if (stop.signal.aborted) return await finalExitCode(folder, args, voices.output);
+    failure = await failureOf(async () => {
+      newestHash = await takeBackup(folder, args, voices);
+    });
+    const hasGood = newestHash !== undefined;
+    if (failure !== undefined) failureCount += 1;
+    const metricsError = await failureOf(() => writeMetrics(args.metricsFile, folder, failureCount));
+    if (metricsError !== undefined)
+      voices.output.talk(`warning: the metrics file was not written: ${metricsError.message}`);
+    if (failure !== undefined && (args.isOnce || !hasGood)) {
+      voices.output.talk(`error: backup failed; ${folder} has ${hasGood ? 'older ones' : 'no good snapshot'}`);
+      throw failure;
     }
-  } finally {
-    signals.dispose();
+    if (args.isOnce) return EXIT.ok;
+    dueMs = nextDelayMs(args.everyMs, failure !== undefined);
+    if (failure !== undefined)
+      voices.output.talk(`error: backup failed, next try in ${formatDuration(dueMs)}: ${failure.message}`);
   }
 }
 

@@ -180,7 +180,7 @@ export class CallbackQueue<Request extends { readonly key: string }, Answer> {
       if (job === undefined || isAtKeyLimit(key, this.#running, this.#options.concurrency)) continue;
       this.#remove(job);
       if (jobs.size > 0 && this.#waiting.delete(key)) this.#waiting.set(key, jobs);
-      if (batch.get(key)?.push(job) === undefined) batch.set(key, [job]);
+      batch.getOrInsert(key, []).push(job);
       if (++jobCount === this.#options.batchMax) break;
     }
     return batch;

@@ -136,10 +136,9 @@ export class EndpointVote {
 
   /** Updates the vote of an endpoint. Concurrent callers share one request. */
   #ask(address: string, timeoutMs: number): Promise<void> {
-    const asking =
-      this.#asking.get(address) ?? this.#updateVote(address, timeoutMs).finally(() => this.#asking.delete(address));
-    this.#asking.set(address, asking);
-    return asking;
+    return this.#asking.getOrInsertComputed(address, () =>
+      this.#updateVote(address, timeoutMs).finally(() => this.#asking.delete(address)),
+    );
   }
 
   async #updateVote(address: string, timeoutMs: number): Promise<void> {

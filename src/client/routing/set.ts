@@ -165,13 +165,11 @@ export class SetConnections {
   }
 
   #connectTo(entry: SetEntry): SetConnection {
-    let connection = this.#others.get(entry.name);
-    if (connection === undefined) {
-      connection = this.#connect(entry.seeds, undefined);
+    return this.#others.getOrInsertComputed(entry.name, () => {
+      const connection = this.#connect(entry.seeds, undefined);
       connection.follow(entry);
-      this.#others.set(entry.name, connection);
-    }
-    return connection;
+      return connection;
+    });
   }
 
   #connect(seeds: readonly string[], cluster: string | undefined): SetConnection {

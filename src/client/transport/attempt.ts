@@ -254,8 +254,7 @@ export class Attempts {
 
   /** Returns the stream to an address, creating it if necessary. */
   #streamTo(address: string, lane: number): OperationStream {
-    const lanes = this.#streams.get(address) ?? [];
-    this.#streams.set(address, lanes);
+    const lanes = this.#streams.getOrInsert(address, []);
     const [hasKeys, strict] = [lane % 2 === 1, lane >= 2];
     return (lanes[lane] ??= new OperationStream({
       channel: () => this.#pool.to(address),

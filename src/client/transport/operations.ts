@@ -1,4 +1,4 @@
-import { unreachable } from '../../base/assert.ts';
+import { assert, unreachable } from '../../base/assert.ts';
 import type { Epoch, Seq } from '../../model/ids.ts';
 import type { Allocation, Current, OperationOf, Result, StabilityResult } from '../../model/operation.ts';
 import { OP_KIND, RESULT_KIND } from '../../rpc/codec/exchange.ts';

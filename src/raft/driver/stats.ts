@@ -37,11 +37,12 @@ export class DriverStats {
   }
 
   heartbeatSent(peer: NodeId, nowMs: number): void {
-    let stats = this.#heartbeats.get(peer);
-    if (stats === undefined) {
-      stats = { roundTrips: new DurationCounts(), missedCount: 0, sinceMs: undefined, countedMs: 0 };
-      this.#heartbeats.set(peer, stats);
-    }
+    const stats = this.#heartbeats.getOrInsertComputed(peer, () => ({
+      roundTrips: new DurationCounts(),
+      missedCount: 0,
+      sinceMs: undefined,
+      countedMs: 0,
+    }));
     if (stats.sinceMs === undefined) {
       stats.sinceMs = nowMs;
       stats.countedMs = nowMs;

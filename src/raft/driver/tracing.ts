@@ -68,8 +68,7 @@ export class ProposalSpans {
     const attributes = { 'seqsvr.node_id': to, 'seqsvr.entries': entries.length };
     const span = this.#tracing.start('raft.append', this.#proposed.get(traced.data), { kind: 'client', attributes });
     if (span === undefined) return;
-    const sent = this.#sent.get(to) ?? [];
-    this.#sent.set(to, sent);
+    const sent = this.#sent.getOrInsert(to, []);
     sent.push({ term, index: traced.index, span });
     if (sent.length > APPENDS_MAX) sent.shift()?.span.fail('UNAVAILABLE');
   }

@@ -63,11 +63,9 @@ export class Authenticator {
   }
 
   #principalOf(certificate: CallerCertificate): Principal | undefined {
-    let known = this.#byCertificate.get(certificate);
-    if (known === undefined) {
-      known = { principal: principalOfAltNames(certificate.subjectaltname) };
-      this.#byCertificate.set(certificate, known);
-    }
+    const known = this.#byCertificate.getOrInsertComputed(certificate, () => ({
+      principal: principalOfAltNames(certificate.subjectaltname),
+    }));
     return known.principal;
   }
 }

@@ -65,13 +65,10 @@ export class ChannelPool {
   to(endpoint: string): Channel {
     if (this.#isClosed) throw new SeqError('CLOSED', 'closed');
     const address = this.#resolved.get(endpoint) ?? endpoint;
-    let channel = this.#channels.get(address);
-    if (channel === undefined) {
+    return this.#channels.getOrInsertComputed(address, () => {
       const target = (): CallTarget => this.#targetAt?.(address) ?? { cluster: this.#cluster };
-      channel = this.#transport.channel({ address, clock: this.#clock, target, isUnref: this.#isUnref });
-      this.#channels.set(address, channel);
-    }
-    return channel;
+      return this.#transport.channel({ address, clock: this.#clock, target, isUnref: this.#isUnref });
+    });
   }
 
   /** Closes every channel whose address is not listed, so that unused channels do not accumulate. */

@@ -28,9 +28,9 @@ export class HostCache {
 
   /** Looks up a name, and then resolves with lastOf(). The system's resolver limits the time. Never rejects. */
   lookUp(host: string): Promise<LookupResult> {
-    const pending = this.#pending.get(host) ?? this.#query(host).then((result) => this.#record(host, result));
-    this.#pending.set(host, pending);
-    return pending;
+    return this.#pending.getOrInsertComputed(host, () =>
+      this.#query(host).then((result) => this.#record(host, result)),
+    );
   }
 
   /** Looks up the names in `host:port` addresses that were never looked up, one at a time. Never rejects. */

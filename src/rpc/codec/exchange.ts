@@ -597,9 +597,7 @@ function withErrors(errors: readonly OperationError[], opCount: number, routingB
 function groupByError(errors: readonly OperationError[]): ReadonlyMap<common.ErrorDetail, readonly number[]> {
   const failures = new Map<common.ErrorDetail, number[]>();
   for (const { place, error } of errors) {
-    const places = failures.get(error);
-    if (places === undefined) failures.set(error, [place]);
-    else places.push(place);
+    failures.getOrInsert(error, []).push(place);
   }
   return failures;
 }

@@ -193,12 +193,7 @@ export function setMapFromWire(wire: common.SetMap | undefined): SetMap {
 const tableCache = new WeakMap<RoutingTable, common.RoutingTable>();
 
 export function tableToWire(table: RoutingTable): common.RoutingTable {
-  let wire = tableCache.get(table);
-  if (wire === undefined) {
-    wire = convertTable(table);
-    tableCache.set(table, wire);
-  }
-  return wire;
+  return tableCache.getOrInsertComputed(table, () => convertTable(table));
 }
 
 /** Key sections have a field of their own, because `runs` describe only the uids of the geometry. */
@@ -295,12 +290,7 @@ function writeTermsFromWire(table: common.RoutingTable): WriteTerms {
 const deltaCache = new WeakMap<RoutingDelta, common.RoutingDelta>();
 
 export function deltaToWire(delta: RoutingDelta): common.RoutingDelta {
-  let wire = deltaCache.get(delta);
-  if (wire === undefined) {
-    wire = convertDelta(delta);
-    deltaCache.set(delta, wire);
-  }
-  return wire;
+  return deltaCache.getOrInsertComputed(delta, () => convertDelta(delta));
 }
 
 function convertDelta({

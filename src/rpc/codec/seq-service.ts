@@ -150,11 +150,7 @@ const encoded = new WeakMap<RoutingTable, Uint8Array>();
 
 /** Encodes a routing table as field number `field` (at most 15) of a response. */
 export function tableField(field: number, table: RoutingTable): Uint8Array {
-  let bytes = encoded.get(table);
-  if (bytes === undefined) {
-    bytes = RoutingTable.encode(table).finish();
-    encoded.set(table, bytes);
-  }
+  const bytes = encoded.getOrInsertComputed(table, () => RoutingTable.encode(table).finish());
   const writer = new WireWriter(bytes.length + HEAD_BYTES_MAX);
   writer.bytes(nested(field), bytes);
   return writer.written();

@@ -267,11 +267,7 @@ export class CallLimiter {
   }
 
   #statsOf(method: Parameters<ServerInterceptor>[0]): MethodStats {
-    const known = this.#methods.get(method.path);
-    if (known !== undefined) return known;
-    const stats = new MethodStats(method.path, method);
-    this.#methods.set(method.path, stats);
-    return stats;
+    return this.#methods.getOrInsertComputed(method.path, (path) => new MethodStats(path, method));
   }
 
   #sweep(): void {

@@ -301,8 +301,7 @@ export class Listener {
   #track(connection: Connection): void {
     const { socket, from } = connection;
     const key = keyOf(socket);
-    const siblings = this.#byAddress.get(from) ?? new Set();
-    this.#byAddress.set(from, siblings.add(connection));
+    const siblings = this.#byAddress.getOrInsert(from, new Set()).add(connection);
     this.#byPeer.set(key, connection);
     this.#unused.add(connection);
     // Watch from BEFORE the handshake, which would still trust a CA that is removed meanwhile.

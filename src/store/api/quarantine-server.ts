@@ -49,14 +49,12 @@ export class QuarantineServer {
   readonly #startedMs: number;
   #server: RpcServer | undefined;
   #movedTo: Promise<string> | undefined;
-  #onRejoined: () => void = () => undefined;
+  readonly #rejoining = Promise.withResolvers<void>();
 
   private constructor(options: QuarantineServerOptions) {
     this.#options = options;
     this.#startedMs = options.clock.nowMs();
-    this.rejoined = new Promise((resolve) => {
-      this.#onRejoined = resolve;
-    });
+    this.rejoined = this.#rejoining.promise;
   }
 
   /** Throws INVALID_ARGUMENT if the address cannot be bound. */
@@ -160,7 +158,7 @@ export class QuarantineServer {
     this.#movedTo ??= setAside();
     try {
       const movedTo = await this.#movedTo;
-      this.#onRejoined();
+      this.#rejoining.resolve();
       return { movedTo };
     } catch (error) {
       onFatal(error);

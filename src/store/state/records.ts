@@ -161,15 +161,12 @@ export function encodeBlock(sections: readonly Section[], cache: BlockCache = {}
 }
 
 function blockCacheOf(state: StoreState, block: number): BlockCache {
-  const caches = blockCaches.get(state) ?? [];
-  blockCaches.set(state, caches);
+  const caches = blockCaches.getOrInsert(state, []);
   return (caches[block] ??= {});
 }
 
 function encodeOnce<Value extends object>(value: Value, encode: (value: Value) => Uint8Array): Uint8Array {
-  const bytes = encodings.get(value) ?? encode(value);
-  encodings.set(value, bytes);
-  return bytes;
+  return encodings.getOrInsertComputed(value, () => encode(value));
 }
 
 function encodeImports(imports: Imports): Uint8Array {

@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs';
-import { type FileHandle, mkdtemp, open, readdir, rm, symlink } from 'node:fs/promises';
+import { type FileHandle, mkdtempDisposable, open, readdir, rm, symlink } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { ClassicLevel } from 'classic-level';
 import { InvariantError } from '../../base/assert.ts';
@@ -60,17 +60,15 @@ export async function openDatabase(dataDir: DataDir): Promise<Database> {
 export async function requireUnlocked(dataDir: string): Promise<void> {
   const lock = join(dataDir, 'db', 'LOCK');
   if (!existsSync(lock)) return;
-  const probe = await mkdtemp(`${dataDir}.probe-`);
+  await using probe = await mkdtempDisposable(`${dataDir}.probe-`);
   try {
     // Windows locks a file by not sharing it, and reserves symbolic links for administrators.
     if (process.platform === 'win32') return await (await open(lock)).close();
-    await symlink(lock, join(probe, 'LOCK'));
-    await (await openLevelDb(probe, true)).close();
+    await symlink(lock, join(probe.path, 'LOCK'));
+    await (await openLevelDb(probe.path, true)).close();
   } catch (cause) {
     if (!isLocked(cause) && !hasCode(cause, 'EBUSY')) throw cause;
     throw new SeqError('INVALID_ARGUMENT', `data directory ${dataDir} is in use by another seqsvr process`, { cause });
-  } finally {
-    await rm(probe, { recursive: true });
   }
 }
 
@@ -79,12 +77,8 @@ export async function readRepaired(databasePath: string): Promise<[string, Uint8
   await disableDamagedBlocks(databasePath);
   await reinstateKeptLogs(databasePath);
   await ClassicLevel.repair(databasePath);
-  const database = new ClassicLevel<string, Uint8Array>(databasePath, { valueEncoding: 'view' });
-  try {
-    return await database.iterator().all();
-  } finally {
-    await database.close();
-  }
+  await using database = new ClassicLevel<string, Uint8Array>(databasePath, { valueEncoding: 'view' });
+  return await database.iterator().all();
 }
 
 /**

@@ -97,7 +97,7 @@ describe('the load generators', function () {
     const usage: Usage = {
       calledUids: [CALLED],
       followedUids: [FOLLOWED],
-      storeTimesMs: [1],
+      saveTimesMs: [1],
       paceMs: 5,
       usesNewCalls: true,
     };

@@ -77,10 +77,7 @@ describe('a node with an admin port', () => {
 
     it('serves /livez during start and stop, and returns 503 for /readyz once stop is called', async () => {
       const context = new TestContext();
-      let stopped: () => void = () => undefined;
-      const stopping = new Promise<void>((resolve) => {
-        stopped = resolve;
-      });
+      const { promise: stopping, resolve: stopped } = Promise.withResolvers<void>();
       const running = await admin(context, async () => {
         expect((await context.get('/livez')).status).to.equal(200);
         return { address: 'x:1', stop: () => stopping };

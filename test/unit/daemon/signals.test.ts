@@ -17,7 +17,7 @@ describe('listenForShutdown', () => {
       raise('SIGTERM');
       expect(cuts).to.equal(1);
     } finally {
-      quit.dispose();
+      quit[Symbol.dispose]();
     }
   });
 
@@ -31,7 +31,7 @@ describe('listenForShutdown', () => {
       raise('SIGHUP');
       expect(cuts).to.equal(0);
     } finally {
-      quit.dispose();
+      quit[Symbol.dispose]();
     }
   });
 
@@ -55,7 +55,7 @@ describe('listenForShutdown', () => {
         await clock.elapse(2_000);
         return reason;
       } finally {
-        quit.dispose();
+        quit[Symbol.dispose]();
       }
     };
     try {
@@ -70,7 +70,7 @@ describe('listenForShutdown', () => {
 
   it('removes its SIGTERM listener on dispose', () => {
     const before = process.listenerCount('SIGTERM');
-    listenForShutdown({ clock: new VirtualClock(), onSecondSignal: () => undefined }).dispose();
+    listenForShutdown({ clock: new VirtualClock(), onSecondSignal: () => undefined })[Symbol.dispose]();
     expect(process.listenerCount('SIGTERM')).to.equal(before);
   });
 });

@@ -28,8 +28,7 @@ describe('pending operations', () => {
 
 /** Lets frames wait with one operation for each section, ends all waits at once, and returns the turn of each reply. */
 async function turnsOfReplies({ frameCount, sectionCount }: { frameCount: number; sectionCount: number }) {
-  let raise = (): void => undefined;
-  const raised = new Promise<void>((resolve) => (raise = resolve));
+  const { promise: raised, resolve: raise } = Promise.withResolvers<void>();
   const taken: Allocation = { type: 'allocation', first: 1n as Seq, last: 1n as Seq, epoch: 1 as Epoch };
   const node = { serve: (() => raised.then(() => taken)) as AllocNode['serve'] };
   // Turns of the real event loop, and no time: what is counted does not depend on how fast they are.

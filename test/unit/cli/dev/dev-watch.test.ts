@@ -64,7 +64,7 @@ describe('the data folder of a running dev cluster', () => {
       expect(reason).to.equal('its data folder was deleted');
       watch.stop();
       pidFile.setChildren([1, 2]);
-      pidFile.release();
+      pidFile[Symbol.dispose]();
       if (others !== undefined)
         expect(readFileSync(join(data, 'pid'), 'utf8'), 'what belongs to the other one stays').to.equal(others);
     }

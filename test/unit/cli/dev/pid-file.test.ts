@@ -86,7 +86,7 @@ describe('pid file', () => {
   it('leaves nothing behind when released', () => {
     const file = PidFile.acquire(path);
     file.setChildren([]);
-    file.release();
+    file[Symbol.dispose]();
     expect(existsSync(path)).to.equal(false);
     expect(readdirSync(folder)).to.deep.equal([]);
   });

@@ -67,8 +67,7 @@ describe('snapshotSchedule in an empty folder', () => {
     [attemptsAtMs, said] = [[], []];
     const folder = await TestFolder.make();
     const clock = new VirtualClock();
-    let stop: (reason: string) => void;
-    const requested = new Promise<string>((resolve) => (stop = resolve));
+    const { promise: requested, resolve: stop } = Promise.withResolvers<string>();
     let attemptCount = 0;
     const startMs = clock.nowMs();
     const takeBackup = async (): Promise<string> => {
@@ -88,7 +87,7 @@ describe('snapshotSchedule in an empty folder', () => {
       clock,
       takeBackup,
       isDue: async () => isDueAt(clock.nowMs() - startMs),
-      listen: () => ({ requested, dispose: () => undefined }),
+      listen: () => ({ requested, [Symbol.dispose]: () => undefined }),
     }).then(
       () => attemptCount,
       (error: unknown) => error,

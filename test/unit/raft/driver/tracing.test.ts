@@ -69,8 +69,7 @@ describe('ProposalSpans', () => {
     }));
     const answer = { type: 'appendReply', from: 2, to: 1, hintIndex: 0, hintTerm: 0 } as const;
     await trace.getTracer('test').startActiveSpan('work', async () => {
-      let commit: () => void = () => undefined;
-      const committed = new Promise<void>((resolve) => (commit = resolve));
+      const { promise: committed, resolve: commit } = Promise.withResolvers<void>();
       const results = commands.map(({ data }) => spans.trace(data, () => committed));
       for (const entry of commands)
         spans.sent({
