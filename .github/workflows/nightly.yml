@@ -18,20 +18,7 @@ jobs:
           # The compatibility tests build earlier releases from the history.
           fetch-depth: 0
           persist-credentials: false
-      - uses: actions/setup-node@v5
-        with:
-          node-version: 26
-      - uses: actions/setup-go@v6
-        with:
-          go-version: '1.27'
-          cache: false
-      - uses: actions/setup-java@v5
-        with:
-          distribution: temurin
-          java-version: 25
-      - uses: actions/setup-python@v6
-        with:
-          python-version: '3.15'
+      - uses: ./.github/actions/toolchains
       - uses: mamba-org/setup-micromamba@v2
       # The soak installs system packages and creates network namespaces, so it runs as root. Exit code 3 says that
       # this runner lacks something for a test, which the table names.

@@ -20,20 +20,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: actions/setup-node@v5
-        with:
-          node-version: 26
-      - uses: actions/setup-go@v6
-        with:
-          go-version: '1.27'
-          cache: false
-      - uses: actions/setup-java@v5
-        with:
-          distribution: temurin
-          java-version: 25
-      - uses: actions/setup-python@v6
-        with:
-          python-version: '3.15'
+      - uses: ./.github/actions/toolchains
       - id: pages
         uses: actions/configure-pages@v5
       - run: npm run site
