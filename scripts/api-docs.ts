@@ -1,5 +1,5 @@
-// `node scripts/api-docs.ts` generates the API references in dist/api: Node's at the top, and the others in their folders.
-// It fails on a public type, function or method without a comment, and on a comment's link to a missing name.
+// `node scripts/api-docs.ts` generates the API references in dist/api: Node's at the top, and the others in their
+// folders. It fails on a public type, function or method without a comment, and on a comment's link to a missing name.
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { delimiter, join, resolve } from 'node:path';
 import { goReference } from './site/go-reference.ts';

@@ -1,4 +1,5 @@
-// Installs the dependencies and builds the package. Uses only Node built-ins, because it runs before anything is installed.
+// Installs the dependencies and builds the package. Uses only Node built-ins, because it runs before anything is
+// installed.
 import { spawn, type SpawnOptions } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';

@@ -74,8 +74,8 @@ function statementsOf(source: string): string {
 function errorsPage(): string {
   return `# Errors
 
-Generated from \`src/base/errors.ts\` by \`node scripts/docs.ts\`. The same codes appear in the client (\`SeqError.code\`), \
-on the wire
+Generated from \`src/base/errors.ts\` by \`node scripts/docs.ts\`. The same codes appear in the client \
+(\`SeqError.code\`), on the wire
 (in the trailer \`seqsvr-error-bin\`) and in the CLI.
 
 An error is *definite* if the operation certainly did not happen. This page gives each code's default, but an individual
@@ -351,10 +351,10 @@ function lineTable(lines: Readonly<Record<string, EventDoc & { readonly level: s
 }
 
 function eventTable(docs: Readonly<Record<string, EventDoc>>, levels: Readonly<Record<string, string>>): string {
-  const rows = Object.entries(docs).map(
-    ([event, { when, fields }]) =>
-      `| \`${event}\` | ${levels[event] ?? 'info'} | ${when} | ${fields.map((field) => `\`${String(field)}\``).join(', ')} |`,
-  );
+  const rows = Object.entries(docs).map(([event, { when, fields }]) => {
+    const names = fields.map((field) => `\`${String(field)}\``).join(', ');
+    return `| \`${event}\` | ${levels[event] ?? 'info'} | ${when} | ${names} |`;
+  });
   return ['| event | level | when | fields |', '|---|---|---|---|', ...rows].join('\n');
 }
 

@@ -47,7 +47,7 @@ export class DelayWarnings {
     this.#warn(
       'lateRecord',
       counters,
-      `a record of ${counters} was late, so it is stored again under a new number. Look for locks and a full ` +
+      `a record of ${counters} was late, so it is saved again under a new number. Look for locks and a full ` +
         "connection pool in its database, or allow more time with 'seqctl lease set --write-timeout'",
     );
   }

@@ -6,8 +6,8 @@ import { rollOutTypo, underLoad } from './procedures.ts';
 const READER_DELAY_MAX_MS = 10_000;
 
 /**
- * `npx mocha test/deploy/procedures.long.ts` runs all procedures, and `node test/compat/main.ts` follows the manual through upgrades and
- * rollbacks.
+ * `npx mocha test/deploy/procedures.long.ts` runs all procedures, and `node test/compat/main.ts` follows the manual
+ * through upgrades and rollbacks.
  */
 describe("the manual's rolling restart", function () {
   this.timeout(180_000);

@@ -114,5 +114,6 @@ function show(result: Finding | string): string {
   return typeof result === 'string'
     ? ''
     : `${result.kind}: ${result.what}\n` +
-        `node test/fuzz/main.ts --target ${result.target} --replay '${Buffer.from(result.input).toString('base64url')}'`;
+        `node test/fuzz/main.ts --target ${result.target} ` +
+        `--replay '${Buffer.from(result.input).toString('base64url')}'`;
 }

@@ -6,8 +6,8 @@ import { Watchdog } from './watchdog.ts';
 const SECONDS_DEFAULT = 10;
 
 /**
- * `node test/fuzz/main.ts [-- --target NAME] [--seconds N] [--seed S] [--inputs N] [--outcomes] [--replay BASE64]`: exit code 1
- * with a finding.
+ * `node test/fuzz/main.ts [-- --target NAME] [--seconds N] [--seed S] [--inputs N] [--outcomes] [--replay BASE64]`:
+ * exit code 1 with a finding.
  */
 const { values } = parseArgs({
   options: {

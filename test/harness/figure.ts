@@ -1,4 +1,6 @@
-/** A test stores its measurements in this property, and the reporter of `node test/compat/main.ts` reads them from it. */
+/**
+ * A test stores its measurements in this property, and the reporter of `node test/compat/main.ts` reads them from it.
+ */
 interface Measured {
   figures?: string[];
 }

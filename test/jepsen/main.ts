@@ -9,8 +9,8 @@ import type { Nemesis } from './nemesis/nemesis.ts';
 import { runOnce, type RunReport } from './run.ts';
 import { showCounts } from './workload.ts';
 
-const USAGE = `node test/jepsen/main.ts [--seed S] [--seconds T] [--nemesis LIST] [--campaign N] [--stores 3|5] [--allocs N] \
-[--combined] [--loopback] [--out DIR]
+const USAGE = `node test/jepsen/main.ts [--seed S] [--seconds T] [--nemesis LIST] [--campaign N] \
+[--stores 3|5] [--allocs N] [--combined] [--loopback] [--out DIR]
 
 One run, or with --campaign N runs, whose seeds pick the nemeses of the list in turn.
 A run that fails, or proves nothing, makes the exit code 1.

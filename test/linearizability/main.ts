@@ -2,11 +2,10 @@ import { resolve } from 'node:path';
 import { checkHistories } from './check-histories.ts';
 import { sequenceFigures } from './sequence-figures.ts';
 
-const USAGE = `usage: node test/linearizability/main.ts DIR            every history that DIR/expected.tsv names: file, \
-model, ok or illegal
-       node test/linearizability/main.ts PORCUPINE      every recorded history in a checkout of Porcupine
-       node test/linearizability/main.ts --operations N  how long the exact check of sequence histories takes for N \
-operations`;
+const USAGE = `usage: node test/linearizability/main.ts DIR | PORCUPINE | --operations N
+  DIR             every history that DIR/expected.tsv names: file, model, ok or illegal
+  PORCUPINE       every recorded history in a checkout of Porcupine
+  --operations N  how long the exact check of sequence histories takes for N operations`;
 
 const [first, second, ...rest] = process.argv.slice(2);
 if (first === '--operations' && second !== undefined && /^[1-9]\d{0,7}$/.test(second) && rest.length === 0) {

@@ -11,7 +11,7 @@ export interface Wanted {
   readonly recoverEvery: number;
 }
 
-export const USAGE = `node test/model-checker/main.ts [-- OPTIONS]
+export const USAGE = `node test/model-checker/main.ts [OPTIONS]
   without options: every scope, then every mutant
   --scope NAME     one of ${Object.keys(SCOPES).join(', ')}, or whole
   --ceilings       only the own ceilings of keys: their scopes, then their mutants

@@ -92,8 +92,8 @@ export const SMALL: Bounds = {
 const WIDE: Bounds = { ...SMALL, skew: 3, lease: 2 };
 
 /**
- * The scopes that `node test/model-checker/main.ts` explores. Each raises only a few bounds, because an exploration with all of them
- * raised would not finish.
+ * The scopes that `node test/model-checker/main.ts` explores. Each raises only a few bounds, because an exploration
+ * with all of them raised would not finish.
  */
 export const SCOPES = {
   /** Covers takeovers of two sections that share leases and routing versions. */

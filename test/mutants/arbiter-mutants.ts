@@ -100,8 +100,8 @@ export const ARBITER_MUTANTS: readonly Mutant[] = [
   mutant('new-leader-does-not-wait', {
     rule: 'rule 21: a new leader counts every lease from becoming leader',
     file: 'arbiter/liveness.ts',
-    from: 'wait = new LeaseWait(this.#leadingSince);',
-    to: 'wait = new LeaseWait({ monoMs: -1e12, wallMs: -1e15, uptimeMs: -1e12 });',
+    from: '() => new LeaseWait(this.#leadingSince)',
+    to: '() => new LeaseWait({ monoMs: -1e12, wallMs: -1e15, uptimeMs: -1e12 })',
     test: ['arbiter/arbiter.test.ts', 'starts the lease wait at its election for an owner that never renews'],
     isForSim: true,
   }),

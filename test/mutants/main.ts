@@ -13,14 +13,15 @@ import { Workbench } from './workbench.ts';
 // The tests of all mutants take the measurement from here, instead of each making its own.
 import '../harness/slowdown.ts';
 
-const USAGE = `node test/mutants/main.ts                    seeds each bug into a copy of the source and runs the test that must \
-notice it
-node test/mutants/main.ts --only NAME     those whose name has NAME in it
-node test/mutants/main.ts --shard K/N     every Nth of them, from the Kth on
-node test/mutants/main.ts --list          names and rules, and nothing is run
-node test/mutants/main.ts --with-sim      asks the simulator too, for the bugs of the protocol (much longer)
-                   --sim-seeds N   seeds for each of them (default ${SIM_SEEDS})
-                   --jobs N        so many at a time (default: as many as there are processors, at most 2)`;
+const USAGE = `node test/mutants/main.ts [OPTIONS]
+
+Puts each bug into a copy of the source, and runs the test that must notice it.
+  --only NAME     those whose name has NAME in it
+  --shard K/N     every Nth of them, from the Kth on
+  --list          names and rules, and nothing is run
+  --with-sim      asks the simulator too, for the bugs of the protocol (much longer)
+  --sim-seeds N   seeds for each of them (default ${SIM_SEEDS})
+  --jobs N        so many at a time (default: as many as there are processors, at most 2)`;
 
 const { values } = parseArgs({
   options: {

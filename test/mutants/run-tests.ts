@@ -1,6 +1,7 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join, normalize } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { ALL_SEEDS_VARIABLE } from '../harness/seeds.ts';
 import { type Ended, runNode } from './child.ts';
 import type { Detector } from './mutant.ts';
 import type { TestEnd } from './reporter.ts';
@@ -34,7 +35,7 @@ export async function runTests(
       // What a mutant leaves open must not keep its process.
       '--exit',
     ],
-    { SEQSVR_TESTS_FILE: testsFile },
+    { SEQSVR_TESTS_FILE: testsFile, [ALL_SEEDS_VARIABLE]: 'true' },
   );
   const lines = readFileSync(testsFile, 'utf8')
     .split('\n')

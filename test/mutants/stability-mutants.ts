@@ -1,6 +1,5 @@
 import { type Mutant, mutant } from './mutant.ts';
 
-const TRACKER = 'alloc/readers/stability.ts';
 const TRACKER_TEST = 'alloc/readers/stability.test.ts';
 const LOG = 'alloc/readers/plain-log.ts';
 const LOG_TEST = 'alloc/readers/plain-log.test.ts';
@@ -10,49 +9,49 @@ const MOVE_TEST = 'alloc/handoff/readers.test.ts';
 export const STABILITY_MUTANTS: readonly Mutant[] = [
   mutant('old-plain-number-hides-inherited-one', {
     rule: 'a move carries the wait of the newest plain number, whichever owner handed it out',
-    file: TRACKER,
+    file: 'alloc/readers/inherited.ts',
     from: 'Math.max(bucket, last.get(slot) ?? LONG_AGO)',
     to: 'last.get(slot) ?? bucket',
     test: [MOVE_TEST, 'remembers an older one of the counter'],
   }),
   mutant('merged-hold-is-shortened', {
     rule: 'a hold that stands in for others lasts as long as the latest',
-    file: TRACKER,
+    file: 'alloc/readers/track.ts',
     from: 'this.bucket = Math.max(this.bucket, bucket);',
     to: 'this.bucket = bucket;',
     test: [TRACKER_TEST, 'does not shorten a later hold when an evicted reservation is merged into it'],
   }),
   mutant('settle-frees-another-number', {
     rule: 'a settle frees only its own number',
-    file: TRACKER,
+    file: 'alloc/readers/reservations.ts',
     from: '&& known.seq !== seq;',
     to: '&& false;',
     test: [TRACKER_TEST, 'keeps a reservation open if a settle or cancel has the wrong seq'],
   }),
   mutant('cancel-is-in-time', {
     rule: 'a cancel records the verdict late',
-    file: TRACKER,
+    file: 'alloc/readers/reservations.ts',
     from: '!cancel && tookMs',
     to: 'tookMs',
     test: [TRACKER_TEST, 'makes a cancelled number stable, and returns late for a later settle of its id'],
   }),
   mutant('cancel-of-unknown-id-forgotten', {
     rule: 'a cancel may overtake its reserve',
-    file: TRACKER,
+    file: 'alloc/readers/reservations.ts',
     from: 'else if (!isOther && cancel)',
     to: 'else if (false)',
     test: [TRACKER_TEST, 'does not hold stable back for a reserve that arrives after its cancel'],
   }),
   mutant('first-hold-prolonged', {
     rule: 'the stable number always advances',
-    file: TRACKER,
+    file: 'alloc/readers/tracks.ts',
     from: 'lastPlain !== first &&',
     to: '',
     test: [TRACKER_TEST, 'keeps advancing stable during bursts'],
   }),
   mutant('rare-reader-forgotten', {
     rule: 'the stable number always advances',
-    file: TRACKER,
+    file: 'alloc/readers/tracks.ts',
     from: 'track.hadPlain = true;',
     to: '',
     test: [TRACKER_TEST, 'polls rarely'],
@@ -95,7 +94,7 @@ export const STABILITY_MUTANTS: readonly Mutant[] = [
   }),
   mutant('seal-misses-unobserved-numbers', {
     rule: 'the seal observes each tracked counter',
-    file: TRACKER,
+    file: 'alloc/readers/section-holds.ts',
     from: 'const { first } = tracks.observe(source, slot);',
     to: 'const { first } = tracks.sectionOf(source).tracks.get(slot);',
     test: [TRACKER_TEST, 'in random histories'],
@@ -111,42 +110,42 @@ export const STABILITY_MUTANTS: readonly Mutant[] = [
   }),
   mutant('move-drops-grant-wait', {
     rule: 'a move carries the rest of the wait after a crash',
-    file: TRACKER,
+    file: 'alloc/readers/section-holds.ts',
     from: 'grant: bucketAfter(grantMs),',
     to: 'grant: LONG_AGO,',
     test: [TRACKER_TEST, 'inherits only the remainder of the wait that followed a crash'],
   }),
   mutant('move-drops-reservations', {
     rule: 'a move carries the open reservations',
-    file: TRACKER,
+    file: 'alloc/readers/section-holds.ts',
     from: '{ slot, stable, waitMs, id } of tracked',
     to: '{ slot, stable, waitMs, id } of []',
     test: [MOVE_TEST, 'wait only for the numbers that were open'],
   }),
   mutant('move-drops-plain-numbers', {
     rule: 'a move carries the recent plain numbers',
-    file: TRACKER,
+    file: 'alloc/readers/section-holds.ts',
     from: '{ waitMs, slots } of plain',
     to: '{ waitMs, slots } of []',
     test: [MOVE_TEST, 'wait only for the numbers that were open'],
   }),
   mutant('second-move-drops-plain-numbers', {
     rule: 'inherited plain numbers move on',
-    file: TRACKER,
+    file: 'alloc/readers/section-holds.ts',
     from: 'inherited?.plain.forEach(',
     to: '[].forEach(',
     test: [TRACKER_TEST, 'in random histories'],
   }),
   mutant('second-move-drops-overflow', {
     rule: 'the wait for omitted plain numbers moves on',
-    file: TRACKER,
+    file: 'alloc/readers/section-holds.ts',
     from: 'Math.max(omitted, inherited?.anyPlain ?? LONG_AGO)',
     to: 'omitted',
     test: [TRACKER_TEST, 'unknown for unread counters'],
   }),
   mutant('inherited-overflow-not-held', {
     rule: 'an inherited reservation beyond a limit counts as a plain number',
-    file: TRACKER,
+    file: 'alloc/readers/section-holds.ts',
     from: 'continue; tracks.inheritPlain(inherited, [slot], bucket);',
     to: 'continue;',
     test: [TRACKER_TEST, 'holds an inherited reservation beyond openMax for the write timeout'],
@@ -167,14 +166,14 @@ export const STABILITY_MUTANTS: readonly Mutant[] = [
   }),
   mutant('inherited-reservation-gets-verdict', {
     rule: 'a successor gives no verdict on an inherited reservation',
-    file: TRACKER,
+    file: 'alloc/readers/reservations.ts',
     from: "if (reservation.isInherited && !cancel) return 'unknown';",
     to: "if (reservation.isInherited && !cancel) return 'inTime';",
     test: [TRACKER_TEST, 'in random histories'],
   }),
   mutant('inherited-reservation-gets-time', {
     rule: 'a successor promises the writer of an inherited reservation no time',
-    file: TRACKER,
+    file: 'alloc/readers/section-holds.ts',
     from: 'at: now, lastsMs: 0,',
     to: 'at: now, lastsMs: waitMs,',
     test: [TRACKER_TEST, 'returns lastsMs 0 for an inherited reservation, and frees it on a settle or cancel'],

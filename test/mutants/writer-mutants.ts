@@ -43,8 +43,8 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
   mutant('client-write-plain-number-is-reserved', {
     rule: 'a number is reserved only if the reply says for how long',
     file: 'client/transport/frame.ts',
-    from: 'intent.kind === OP_KIND.settle || detail',
-    to: 'intent.kind !== OP_KIND.stable || detail',
+    from: 'intent.kind === OP_KIND.settle) return undefined; if (detail',
+    to: 'intent.kind !== OP_KIND.stable) return undefined; if (detail',
     test: ['client/counter.test.ts', 'saves nothing under a number that is not reserved'],
   }),
   mutant('client-write-settles-an-error', {

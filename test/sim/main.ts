@@ -15,16 +15,17 @@ import { MISTAKE_SITUATIONS, SITUATIONS, SLOW_SITUATIONS } from './situations.ts
 import { neverReached, Tally } from './tally.ts';
 import type { Failure } from './summary.ts';
 
-const USAGE = `node test/sim/main.ts --seed S [--log] [--no-shrink] [--save FILE] one seed, with the end of its trace
-node test/sim/main.ts --file FILE                                 a seed that was saved, with its options and faults
-node test/sim/main.ts --seeds N [--first S] [--minutes M] [--workers W] [--fail-fast] [--nightly] [--progress FILE]
-                                                           many seeds; --nightly fails if a situation never arose,
-                                                           and --progress continues the run that wrote FILE
-node test/sim/main.ts --part ...                                  with --seeds: lists the situations left to other seeds
-node test/sim/main.ts --mistakes ...                              with --seed or --seeds: operators' mistakes instead of faults
-node test/sim/main.ts --slow ...                                  with --seed or --seeds: disks and links that stay slow
-node test/sim/main.ts --speed                                     simulated hours per CPU-minute of 5 StoreSvr, 4 AllocSvr, \
-20 clients`;
+const USAGE = `node test/sim/main.ts OPTIONS
+  --seed S [--log] [--no-shrink] [--save FILE]
+                one seed, with the end of its trace
+  --file FILE   a seed that was saved, with its options and faults
+  --seeds N [--first S] [--minutes M] [--workers W] [--fail-fast] [--nightly] [--progress FILE]
+                many seeds; --nightly fails if a situation never arose,
+                and --progress continues the run that wrote FILE
+  --part        with --seeds: lists the situations left to other seeds
+  --mistakes    with --seed or --seeds: operators' mistakes instead of faults
+  --slow        with --seed or --seeds: disks and links that stay slow
+  --speed       simulated hours per CPU-minute of 5 StoreSvr, 4 AllocSvr, 20 clients`;
 
 /** Thrown when the command-line arguments are invalid. */
 class UsageError extends Error {}

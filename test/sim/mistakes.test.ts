@@ -5,8 +5,9 @@ import { CALM } from './net.ts';
 import { drawMistakeOptions, type SimOptions } from './options.ts';
 import { runSeeds } from './pool.ts';
 import { simulate } from './run.ts';
+import { seedCountOf } from '../harness/seeds.ts';
 
-const SEEDS = 16;
+const SEEDS = seedCountOf(16);
 
 /** Two small sets with the default timing, and no faults. */
 const TWO_SETS: Partial<SimOptions> = {

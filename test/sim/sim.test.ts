@@ -9,8 +9,9 @@ import { runSeeds } from './pool.ts';
 import { simulate } from './run.ts';
 import { shrink } from './shrink.ts';
 import type { RunSummary } from './summary.ts';
+import { seedCountOf } from '../harness/seeds.ts';
 
-const SEEDS = 30;
+const SEEDS = seedCountOf(30);
 /** Clocks run up to 50 % fast or slow, while the leases allow for no drift and have no margin. */
 const BROKEN_CLOCKS: Partial<SimOptions> = {
   skewPpm: 500_000,
@@ -35,7 +36,7 @@ describe('a simulated cluster under faults', function () {
   // The CI gate runs these tests on spare CPU only, so they rely on the job's time limit instead of a timeout.
   this.timeout(0);
 
-  it('keeps every guarantee with seeds 1 to 30, and recovers after the faults end', async () => {
+  it(`keeps every guarantee with seeds 1 to ${SEEDS}, and recovers after the faults end`, async () => {
     const failures: string[] = [];
     let [operationCount, simulatedMs] = [0, 0];
     await runSeeds({

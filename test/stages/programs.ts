@@ -1,8 +1,18 @@
 /** Mocha, with the reporter whose last line gives a stage its counts. */
 export const MOCHA = ['node_modules/mocha/bin/mocha.js', '--reporter', './test/harness/reporter.ts', '--fail-zero'];
 
+/** These files run only some of their seeds in the gate; see seedCountOf(). */
+export const SEEDED_FILES = [
+  'sim/mistakes',
+  'sim/sim',
+  'unit/alloc/readers/stability',
+  'unit/client/feed/feed',
+  'unit/raft/random',
+].map((name) => `test/${name}.test.ts`);
+
 /** The arguments of `node` that start each program that a job can name. */
 export const PROGRAMS: Readonly<Record<string, readonly string[]>> = {
+  'all-seeds': [...MOCHA, '--require', './test/stages/all-seeds.ts', ...SEEDED_FILES],
   bench: ['test/bench/main.ts'],
   check: ['scripts/tool.ts', 'check'],
   clients: ['test/clients/main.ts'],

@@ -23,7 +23,10 @@ const LONG_UNITS = timed(files, {
   'live/dev': 1,
   'unit/daemon/heap': 1,
 });
-const SLOW_UNITS: Stage = { name: 'slow-units', parallel: [RUNNER_TEST, ...LONG_UNITS] };
+const SLOW_UNITS: Stage = {
+  name: 'slow-units',
+  parallel: [script('all-seeds', { minutes: 5 }), RUNNER_TEST, ...LONG_UNITS],
+};
 
 const LIVE: Stage = {
   name: 'live',

@@ -65,8 +65,8 @@ export function follow(inboxUrl, { onChange, onStatus }) {
 }
 
 /**
- * Returns the id of the database that the saved copy is from. Each tab has its own sessionStorage, because a cursor shared
- * in localStorage would skip what only another tab received.
+ * Returns the id of the database that the saved copy is from. Each tab has its own sessionStorage, because a cursor
+ * shared in localStorage would skip what only another tab received.
  */
 function restore(key, device) {
   try {

@@ -31,7 +31,7 @@ export interface Settlement extends Claim {
   readonly cancel?: boolean | undefined;
 }
 
-interface ReservationsOptions {
+interface ReservationLedgerOptions {
   readonly tracks: Tracks;
   readonly recent: RecentNumbers;
   readonly delays: DelayLog;
@@ -41,7 +41,7 @@ interface ReservationsOptions {
 }
 
 /** Serves the writers: it opens reservations, gives them their verdicts, and remembers both for repeated calls. */
-export class Reservations {
+export class ReservationLedger {
   readonly counts = {
     reservedCount: 0,
     expiredCount: 0,
@@ -54,14 +54,14 @@ export class Reservations {
   readonly #recent: RecentNumbers;
   readonly #delays: DelayLog;
   readonly #limits: typeof STABILITY_LIMITS;
-  readonly #onOverdue: ReservationsOptions['onOverdue'];
+  readonly #onOverdue: ReservationLedgerOptions['onOverdue'];
   /** `undefined` until the first reservation is settled. */
   #settled: SettledLog | undefined;
   /** Separate from #settled, so that punctual writers do not displace what a late one must be told. */
   readonly #expired: ReservationHold[] = [];
   #lastSignal = 0;
 
-  constructor({ tracks, recent, delays, limits, onOverdue }: ReservationsOptions) {
+  constructor({ tracks, recent, delays, limits, onOverdue }: ReservationLedgerOptions) {
     this.#tracks = tracks;
     this.#table = tracks.reservations;
     this.#timeline = tracks.timeline;

@@ -7,7 +7,7 @@ import { DelayLog, type EndedReservation, type KnownReservation, type PastDelays
 import { STABILITY_LIMITS, type StabilityLimits } from './limits.ts';
 import { RecentNumbers } from './recent-numbers.ts';
 import { addressOf } from './reservation-name.ts';
-import { type Claim, Reservations, type Settlement } from './reservations.ts';
+import { type Claim, ReservationLedger, type Settlement } from './reservations.ts';
 import { exportHolds, installHolds, type SectionHolds } from './section-holds.ts';
 import { type Bucket, LONG_AGO, Timeline } from './timeline.ts';
 import { type CounterSource, ReservationHold, type Track } from './track.ts';
@@ -68,7 +68,7 @@ export class StabilityTracker {
   readonly #limits: typeof STABILITY_LIMITS;
   readonly #tracks: Tracks;
   readonly #recent: RecentNumbers;
-  readonly #reservations: Reservations;
+  readonly #reservations: ReservationLedger;
   readonly #delays = new DelayLog();
   #sweepCursor: Generator<Track | undefined>;
   /** The time of the last tick, which is exact enough to date an expiry. */
@@ -79,7 +79,7 @@ export class StabilityTracker {
     this.#limits = { ...STABILITY_LIMITS, ...limits };
     this.#tracks = new Tracks(this.timeline, this.#limits);
     this.#recent = new RecentNumbers(this.timeline, this.#limits.recentMax);
-    this.#reservations = new Reservations({
+    this.#reservations = new ReservationLedger({
       tracks: this.#tracks,
       recent: this.#recent,
       delays: this.#delays,
@@ -106,12 +106,12 @@ export class StabilityTracker {
     return this.#tracks.plain.count - plainCount > countMax ? undefined : this.#tracks.plain.entriesAfter(plainCount);
   }
 
-  /** See Reservations.reserve(). */
+  /** See ReservationLedger.reserve(). */
   reserve(source: CounterSource, claim: Claim, now: Instant, take: () => bigint | undefined): Reserved | undefined {
     return this.#reservations.reserve(source, claim, now, take);
   }
 
-  /** See Reservations.settle(). */
+  /** See ReservationLedger.settle(). */
   settle(source: CounterSource, settlement: Settlement, now: Instant): Settled {
     return this.#reservations.settle(source, settlement, now);
   }

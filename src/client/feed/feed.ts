@@ -26,9 +26,9 @@ import {
 } from './options.ts';
 import type { Page } from './paging.ts';
 import type { Device, FeedParts } from './parts.ts';
-import { Poll } from './poll.ts';
+import { DevicePoll } from './poll.ts';
 import { parsePosition } from './position.ts';
-import { Push } from './push.ts';
+import { DevicePush } from './push.ts';
 
 /**
  * Answers "what is new since my cursor?" from the application's table; see SeqClient.feed(). A cursor is the `resume`
@@ -137,7 +137,7 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
     checkObject(options, 'options of sync', SYNC_KEYS);
     const waitMs = parseInteger(options.waitMs ?? 0, { what: 'waitMs', min: 0, max: TIMEOUT_MAX_MS });
     this.#checkCaller(options);
-    return new Poll(this.#parts, this.#deviceOf(id, cursor, options)).run(waitMs);
+    return new DevicePoll(this.#parts, this.#deviceOf(id, cursor, options)).run(waitMs);
   }
 
   async syncMany(cursors: FeedCursors<Id>, options: SyncOptions = {}): Promise<SyncManyResult<Row, Id>> {
@@ -155,7 +155,7 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
     const device = this.#deviceOf(id, cursor, options);
     const pages = this.#options.shared
       ? new GroupedFollow(this.#parts, device, this.#openGroups)
-      : new Push(this.#parts, device);
+      : new DevicePush(this.#parts, device);
     let pending: Promise<Page<Row> | undefined> | undefined;
     const iterator: AsyncIterableIterator<Page<Row>> = {
       [Symbol.asyncIterator]: () => iterator,

@@ -2,11 +2,11 @@ import { onAbort } from '../../base/cancellation.ts';
 import type { Page } from './paging.ts';
 import type { Device, FeedParts } from './parts.ts';
 import { parsePosition } from './position.ts';
-import { Push } from './push.ts';
+import { DevicePush } from './push.ts';
 
 /** The follows that have taken the same pages from one push. */
 interface FollowGroup<Row, Id> {
-  readonly push: Push<Row, Id>;
+  readonly push: DevicePush<Row, Id>;
   readonly members: Set<GroupedFollow<Row, Id>>;
   /** Set while the next page is being read or waited for. */
   request: { readonly place: string | undefined } | undefined;
@@ -36,7 +36,7 @@ export class GroupedFollow<Row, Id> {
     this.#openGroups = openGroups;
   }
 
-  /** Does Push.next(). Calls must not overlap. */
+  /** Does DevicePush.next(). Calls must not overlap. */
   next(): Promise<Page<Row> | undefined> {
     const { signal } = this.#device;
     if (this.#hasEnded || signal?.aborted) return Promise.resolve(undefined);
@@ -64,7 +64,7 @@ export class GroupedFollow<Row, Id> {
     if (open !== undefined) this.#leave();
     const group = open ??
       this.#group ?? {
-        push: new Push(this.#feed, { ...this.#device, position, signal: undefined }),
+        push: new DevicePush(this.#feed, { ...this.#device, position, signal: undefined }),
         members: new Set(),
         request: undefined,
       };

@@ -1,7 +1,7 @@
 import { sleep } from '../../base/clock.ts';
 import type { Page } from './paging.ts';
 import { onStop, stopErrorOf } from './parts.ts';
-import { WaitingCall } from './waiting-call.ts';
+import { WaitingRead } from './waiting-read.ts';
 
 /** A waiting sync holds an unmoved cursor back for this long, because the device would ask again immediately. */
 const HOLD_BACK_MS = 1_000;
@@ -14,7 +14,7 @@ const HOLD_BACK_MS = 1_000;
 type PollState = 'holdingBack' | 'waiting' | 'over';
 
 /** Serves one call of sync(), which may wait for news. */
-export class Poll<Row, Id> extends WaitingCall<Row, Id> {
+export class DevicePoll<Row, Id> extends WaitingRead<Row, Id> {
   async run(waitMs: number): Promise<Page<Row>> {
     const { feed, reader } = this;
     const { signal } = this.device;

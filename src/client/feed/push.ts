@@ -4,7 +4,7 @@ import { backoffMs } from '../../base/random.ts';
 import { FOLLOW_IDLE_AFTER_MS, SAMPLE_EVERY_MS } from './counter-check.ts';
 import type { Page } from './paging.ts';
 import { onStop } from './parts.ts';
-import { WaitingCall } from './waiting-call.ts';
+import { WaitingRead } from './waiting-read.ts';
 
 /** The backoff after a failed callback. */
 const RETRY_BACKOFF = { baseMs: 200, maxMs: 5_000 };
@@ -19,7 +19,7 @@ const RETRY_BACKOFF = { baseMs: 200, maxMs: 5_000 };
 type PushState = 'new' | 'following' | 'mustRead' | 'failed' | 'ended';
 
 /** Serves one call of follow(), or a group of them. */
-export class Push<Row, Id> extends WaitingCall<Row, Id> {
+export class DevicePush<Row, Id> extends WaitingRead<Row, Id> {
   #state: PushState = 'new';
   #detach: (() => void) | undefined;
   #cancelSample: (() => void) | undefined;

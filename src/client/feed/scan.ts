@@ -24,8 +24,8 @@ interface ScanTerms<Row> {
 }
 
 /**
- * Checks and collects the rows for one page. A database may cut its answers by size, so a short result is the end only if
- * it is empty, or ends at `safe` or at `latest`. A further read adds no row that is recent or above `safe`, because
+ * Checks and collects the rows for one page. A database may cut its answers by size, so a short result is the end only
+ * if it is empty, or ends at `safe` or at `latest`. A further read adds no row that is recent or above `safe`, because
  * that may be an edit of a collected one.
  */
 export class Scan<Row> {

@@ -4,7 +4,7 @@ import { basename } from 'node:path';
 import { expect } from 'chai';
 import { RELEASES } from '../../harness/releases/released.ts';
 import { commandOf } from '../job-process.ts';
-import { PROGRAMS } from '../programs.ts';
+import { PROGRAMS, SEEDED_FILES } from '../programs.ts';
 import { isAt, jobOf, jobsOf } from '../stage.ts';
 import { PLANS, STAGES } from '../table.ts';
 import { testFiles } from '../test-files.ts';
@@ -87,7 +87,7 @@ describe('the table of stages', () => {
 
   it("keeps all of security, the newest release's programs and the data of every format version in the release", () => {
     const names = PLANS.release.flatMap(jobsOf).map(({ name }) => name);
-    const isRequired = (name: string) => name.startsWith('security') || name.includes(RELEASES.at(-1)!.version);
+    const isRequired = (name: string) => name.startsWith('security --') || name.includes(RELEASES.at(-1)!.version);
     expect(names).to.include.members(jobs.map(({ name }) => name).filter(isRequired));
     const rows = readFileSync('docs/reference/compatibility.md', 'utf8').matchAll(/^\| .+ \| \d+ \| ([\d.]+) \| `/gm);
     const firstWriters = [...rows]
@@ -96,6 +96,12 @@ describe('the table of stages', () => {
     expect(firstWriters).to.include('0.1.0');
     for (const version of firstWriters)
       expect(names).to.include(`compat --release ${version} --files data,dev,keys,snapshots`);
+  });
+
+  it('runs in the release all seeds of each test that the gate shortens', () => {
+    const paths = files.map((file) => `test/${file}`);
+    expect(paths.filter((path) => /\bseedCountOf\(\d/.test(readFileSync(path, 'utf8')))).to.deep.equal(SEEDED_FILES);
+    expect(PLANS.release.flatMap(jobsOf).map(({ name }) => name)).to.include('all-seeds');
   });
 
   it('estimates the minutes of every job of the release and the soak', () => {

@@ -136,7 +136,8 @@ export class ScriptedCluster {
         const errors = result.error === undefined ? [] : [{ places: [at], error: result.error }];
         const details =
           kind === undefined ? {} : { kinds: [kind], durationsMs: [durationMs], stables: [stable], tokens: [token] };
-        const recents = result.recent?.flatMap(({ first, last, leftMs }) => [first, last, BigInt(leftMs)]);
+        const recent = 'recent' in result || kind === undefined ? result.recent : [];
+        const recents = recent?.flatMap(({ first, last, leftMs }) => [first, last, BigInt(leftMs)]);
         this.#later(() =>
           stream.reply({
             id: frame.id,
@@ -192,6 +193,7 @@ class FakeWatch extends EventEmitter {
       watchId,
       latest: event.stable ?? 0n,
       latestStableInMs: 0,
+      recent: { ranges: [] },
       token: 0n,
       epoch: 1n,
       ...event,

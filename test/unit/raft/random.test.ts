@@ -1,8 +1,9 @@
 import { expect } from 'chai';
 import { Simulation } from './simulation.ts';
+import { seedCountOf } from '../../harness/seeds.ts';
 
 /** SEQSVR_SEEDS=1001-5000 tries those instead of the usual ones. */
-const [FIRST = 1, LAST = 200] = process.env['SEQSVR_SEEDS']?.split('-').map(Number) ?? [];
+const [FIRST = 1, LAST = seedCountOf(200)] = process.env['SEQSVR_SEEDS']?.split('-').map(Number) ?? [];
 const SEEDS = LAST - FIRST + 1;
 const STEPS = 5_000;
 

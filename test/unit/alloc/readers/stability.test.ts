@@ -10,6 +10,7 @@ import { stableAfterMsOf } from '../../../../src/model/stable.ts';
 import type { WindowRange } from '../../../../src/model/window.ts';
 import { SeededRandom } from '../../../harness/seeded-random.ts';
 import { VirtualClock } from '../../../harness/virtual-clock.ts';
+import { seedCountOf } from '../../../harness/seeds.ts';
 
 const DRIFT = 0.2;
 const TERMS = { writeTimeoutMs: 1_000, driftPpm: DRIFT * 1e6, marginMs: 1 };
@@ -17,17 +18,18 @@ const STABLE_AFTER_MS = stableAfterMsOf(TERMS);
 const SECTION = 3 as SectionId;
 /** The last shares its chain of plain numbers with the first. */
 const SLOTS = [0, 1, 2, CHAIN_MASK + 1];
+const SEED_COUNT = seedCountOf(150);
 
 describe('StabilityTracker', () => {
   // Checks rule 46.
   it('never reports a number as stable while its write can still commit, in random histories', () => {
     let promptCount = 0;
-    for (let seed = 1; seed <= 150; seed++) promptCount += new History(seed).run();
-    expect(promptCount, 'answers that were ahead of time alone').to.be.above(1_000);
+    for (let seed = 1; seed <= SEED_COUNT; seed++) promptCount += new History(seed).run();
+    expect(promptCount, 'answers that were ahead of time alone').to.be.above(7 * SEED_COUNT);
   });
 
   it('never reports a number as stable too early while tight limits evict reservations and holds', () => {
-    for (let seed = 1; seed <= 150; seed++) new History(seed, { isTight: true }).run();
+    for (let seed = 1; seed <= SEED_COUNT; seed++) new History(seed, { isTight: true }).run();
   });
 
   it('explains each kind of hold, and names the oldest reservation', () => {

@@ -19,8 +19,9 @@ import {
 import { run as runProgram } from '../../../harness/processes/run.ts';
 import { projectRoot } from '../../../harness/project-root.ts';
 import { VirtualOwner } from './virtual-owner.ts';
+import { seedCountOf } from '../../../harness/seeds.ts';
 
-const SEED_COUNT = Number(process.env['SEQSVR_FEED_SEEDS'] ?? 64);
+const SEED_COUNT = Number(process.env['SEQSVR_FEED_SEEDS'] ?? seedCountOf(64));
 /** The seeds take 18 s of CPU time, and share the processor with other jobs. */
 const SEEDS_LIMIT_MS = 180_000;
 

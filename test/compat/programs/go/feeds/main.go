@@ -49,7 +49,8 @@ func main() {
 
 func pageAndWait(inbox string) {
 	feed := newFeed(options{Read: read, PageSize: 2, Concurrency: 4, TrustSettles: true, Timeout: 20 * time.Second})
-	equal(string(must(json.Marshal(must(feed.Sync(background, inbox, "", 0))))), `{"rows":[],"cursor":"0","resume":"r0","more":false}`)
+	empty := must(feed.Sync(background, inbox, "", 0))
+	equal(string(must(json.Marshal(empty))), `{"rows":[],"cursor":"0","resume":"r0","more":false}`)
 	for range 3 {
 		send(inbox)
 	}

@@ -50,7 +50,8 @@ func failIndividually() {
 	equal(failures["broken"].Code, "UNAVAILABLE")
 	equal(errors.Is(failures["broken"].Err, errDatabase), true)
 	text := string(must(json.Marshal(got)))
-	equal(strings.HasPrefix(text, `{"pages":[{"id":"news","rows":[1],"cursor":"1","resume":"r1","more":false}],"errors":[`), true)
+	prefix := `{"pages":[{"id":"news","rows":[1],"cursor":"1","resume":"r1","more":false}],"errors":[`
+	equal(strings.HasPrefix(text, prefix), true)
 	equal(strings.Contains(text, "private"), false)
 }
 

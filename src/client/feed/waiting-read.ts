@@ -4,7 +4,7 @@ import { DeviceReader } from './device-reader.ts';
 import type { Device, FeedParts } from './parts.ts';
 
 /** What a poll and a push share: a device's reader, and the wait until it is worth another read. */
-export abstract class WaitingCall<Row, Id> implements WatchReader {
+export abstract class WaitingRead<Row, Id> implements WatchReader {
   protected readonly feed: FeedParts<Row, Id>;
   protected readonly device: Device<Row, Id>;
   protected readonly reader: DeviceReader<Row, Id>;
