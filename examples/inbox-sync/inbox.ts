@@ -54,7 +54,7 @@ export function inboxesOf(client: SeqClient, database: Database): Inboxes {
   };
 }
 
-function pageOf({ rows, cursor, resume = cursor }: FeedPage<Message>): Page {
+function pageOf({ rows, cursor, resume }: FeedPage<Message>): Page {
   return { messages: rows, cursor: BigInt(cursor), resume };
 }
 

@@ -276,7 +276,7 @@ describe('the recipes of docs/existing-schema.md, on two servers behind PgBounce
 
   function receive(device: Device, page: Page<Change>): boolean {
     recipes.applyChanges(device.copy, page.rows);
-    device.cursor = device.workspace === 'split' ? page.cursor : page.resume!;
+    device.cursor = device.workspace === 'split' ? page.cursor : page.resume;
     return page.more;
   }
 

@@ -65,7 +65,7 @@ export async function measureCosts(scene: Scene, feed: TestedFeed, id: string, l
       for (const [seq = ''] of page.rows.map((row) => row.split(':')))
         if (!delaysMs.has(seq)) delaysMs.set(seq, nowMs() - committedAtMs.get(seq)!);
       deliveryCount += page.rows.length;
-      [cursor, resume] = [BigInt(page.cursor), page.resume!];
+      [cursor, resume] = [BigInt(page.cursor), page.resume];
       if (load.pollEveryMs !== undefined) await pause(load.pollEveryMs);
     }
   }

@@ -102,11 +102,11 @@ const RESUMING: Scenarios = {
     const feed = await open({ hasMark: false });
     const page = await feed.sync(a, '0');
     expect([namesOf(page).length, page.cursor, page.resume]).to.deep.equal([4, `${first}`, `r${first}.1-2.1-1`]);
-    expect(await feed.sync(a, page.resume!)).to.deep.equal({ ...page, rows: [] });
+    expect(await feed.sync(a, page.resume)).to.deep.equal({ ...page, rows: [] });
     expect(namesOf(await feed.sync(a, page.cursor))).to.deep.equal(['a', 'b', 'c']);
-    expect((await feed.syncMany({ [a]: page.resume! })).pages).to.deep.equal([]);
+    expect((await feed.syncMany({ [a]: page.resume })).pages).to.deep.equal([]);
     await write(a, 'd');
-    expect(namesOf(await feed.follow(a, page.resume!).next())).to.deep.equal(['d']);
+    expect(namesOf(await feed.follow(a, page.resume).next())).to.deep.equal(['d']);
   },
 
   async 'delivers a row that commits out of order behind a dead writer to a long poll'(scene) {
@@ -115,7 +115,7 @@ const RESUMING: Scenarios = {
     const commit = await begin(a, 'slow');
     await write(a, 'quick');
     const feed = await scene.open();
-    const poll = feed.sync(a, (await feed.sync(a, '0')).resume!, { waitMs: 8_000 });
+    const poll = feed.sync(a, (await feed.sync(a, '0')).resume, { waitMs: 8_000 });
     await pause(1_500).then(commit);
     const startMs = nowMs();
     expect(namesOf(await poll)).to.deep.equal(['slow']);
@@ -126,7 +126,7 @@ const RESUMING: Scenarios = {
     const { a, write, pause, nowMs, scaled } = scene;
     await settleFirst(scene, a, 'never');
     const feed = await scene.open();
-    const poll = feed.sync(a, (await feed.sync(a, '0')).resume!, { waitMs: 8_000 });
+    const poll = feed.sync(a, (await feed.sync(a, '0')).resume, { waitMs: 8_000 });
     await pause(100).then(() => write(a, 'row'));
     const startMs = nowMs();
     expect(namesOf(await poll)).to.deep.equal(['row']);
@@ -165,9 +165,9 @@ const RESUMING: Scenarios = {
     for (const seq of stored) (await table.begin(a, seq, [`${seq}`]))!();
     const feed = await scene.open({ hasMark: false, pageSize: 500 });
     const { rows, resume } = await feed.sync(a, '0');
-    expect([rows.length, resume!.split('.').length - 1]).to.deep.equal([RESUME_RANGES_MAX + 2, RESUME_RANGES_MAX]);
+    expect([rows.length, resume.split('.').length - 1]).to.deep.equal([RESUME_RANGES_MAX + 2, RESUME_RANGES_MAX]);
     const startMs = scene.nowMs();
-    expect(namesOf(await feed.sync(a, resume!, { waitMs: 8_000 }))).to.deep.equal(stored.slice(-2).map(String));
+    expect(namesOf(await feed.sync(a, resume, { waitMs: 8_000 }))).to.deep.equal(stored.slice(-2).map(String));
     expect(scene.nowMs() - startMs, 'the device does not spin').to.be.at.least(950);
   },
 

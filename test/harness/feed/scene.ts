@@ -196,7 +196,7 @@ export class Copy {
     for (const [at, name] of names.entries()) this.rows.set(name, page.rows[at]!);
     this.arrivals.push(...names);
     this.cursor = page.cursor;
-    this.resume = page.resume!;
+    this.resume = page.resume;
   }
 
   async follow(follow: TestedFollow, afterPage?: () => Promise<unknown>): Promise<void> {
