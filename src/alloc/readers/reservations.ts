@@ -6,7 +6,7 @@ import type { Reserved, Settled, SettleVerdict } from '../../model/operation.ts'
 import { SLOW_WRITE_MS } from '../../model/stable.ts';
 import type { CounterLocation } from '../types.ts';
 import type { DelayLog, EndedReservation } from './delay-log.ts';
-import { STABILITY_LIMITS } from './limits.ts';
+import type { STABILITY_LIMITS } from './limits.ts';
 import type { RecentNumbers } from './recent-numbers.ts';
 import { CHAIN_COUNT, locationOf, nameOf, type ReservationName } from './reservation-name.ts';
 import type { ReservationTable } from './reservation-table.ts';

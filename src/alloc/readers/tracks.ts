@@ -1,7 +1,7 @@
 import type { Instant } from '../../base/clock.ts';
 import type { SectionId, Slot } from '../../model/ids.ts';
 import type { Inherited } from './inherited.ts';
-import { STABILITY_LIMITS } from './limits.ts';
+import type { STABILITY_LIMITS } from './limits.ts';
 import { PlainLog } from './plain-log.ts';
 import { ReservationTable } from './reservation-table.ts';
 import { type Bucket, LONG_AGO, type Timeline } from './timeline.ts';
