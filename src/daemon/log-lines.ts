@@ -176,6 +176,11 @@ export const LINE_DOCS = {
       when: 'The changed certificate files are invalid. The previous certificates stay in use.',
       fields: ['cert', 'reason'],
     },
+    rootsReplaced: {
+      level: 'warn',
+      when: 'The changed files are still refused, but the node now trusts only the roots that are in its CA file.',
+      fields: ['ca'],
+    },
     certificatePassedOver: {
       level: 'error',
       when:
@@ -202,6 +207,11 @@ export const LINE_DOCS = {
     addressBlocked: {
       level: 'warn',
       when: 'A gRPC port refuses new connections from an address that keeps violating the protocol.',
+      fields: ['address', 'leftOutCount'],
+    },
+    resetFlood: {
+      level: 'warn',
+      when: 'A gRPC port has closed a connection that cancelled thousands of calls within seconds.',
       fields: ['address', 'leftOutCount'],
     },
     handshakeRefused: { level: 'debug', when: 'A TLS connection was refused.', fields: ['port', 'reason'] },

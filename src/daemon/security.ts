@@ -59,6 +59,9 @@ export function nodeSecurity(
   const blocks = new EventThrottle({ clock });
   const onBlocked = (address: string): void =>
     blocks.emit((leftOutCount) => log.write('warn', 'addressBlocked', { address, leftOutCount }));
+  const floods = new EventThrottle({ clock });
+  const onResetFlood = (address: string): void =>
+    floods.emit((leftOutCount) => log.write('warn', 'resetFlood', { address, leftOutCount }));
   let isPasswordWarningDue = tls?.tokens === undefined;
   const onPassword = (): void => {
     const advice = 'a client sent a password, but it protects nothing: only a node with TLS and a token file checks it';
@@ -66,7 +69,7 @@ export function nodeSecurity(
     isPasswordWarningDue = false;
   };
   if (tls === undefined) {
-    const plain = nodeTransport({ localRoutes, audit, onBlocked, onPassword });
+    const plain = nodeTransport({ localRoutes, audit, onBlocked, onResetFlood, onPassword });
     return {
       transport: plain,
       peerTransport: plain,
@@ -159,7 +162,7 @@ export function nodeSecurity(
 
   function transportOf(security: ServerSecurity): Transport {
     const dial = { identity: security.identity };
-    return nodeTransport({ dial, serve: security, localRoutes, audit, onBlocked, onPassword });
+    return nodeTransport({ dial, serve: security, localRoutes, audit, onBlocked, onResetFlood, onPassword });
   }
 }
 

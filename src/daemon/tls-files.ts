@@ -8,6 +8,7 @@ import { type Lifetime, lifetimesIn } from '../rpc/auth/expiry.ts';
 import {
   chainsToRoot,
   invalidMaterial,
+  isRoot,
   namesHost,
   readCertificates,
   type TlsMaterial,
@@ -68,7 +69,8 @@ interface FileWatchOptions {
 
 /**
  * Loads a TLS identity and reloads it when its files change. An update that is invalid, half-written or worse than the
- * identity in use is logged once and ignored. Throws INVALID_ARGUMENT if the files are invalid at the start.
+ * identity in use is logged once and ignored, but its roots still take effect, because removing one revokes a stolen
+ * key. Throws INVALID_ARGUMENT if the files are invalid at the start.
  */
 export function watchTlsFiles(files: TlsFiles, { clock, log, host, onChecked }: FileWatchOptions): WatchedFiles {
   let loaded = readTls(files);
@@ -79,17 +81,20 @@ export function watchTlsFiles(files: TlsFiles, { clock, log, host, onChecked }: 
   const flawOf = (material: TlsMaterial): string | undefined =>
     findFlaw(material, { inUse: identity.material, host, wallMs: clock.wallMs() });
   let refusal: string | undefined;
+  /** The CA file at the previous check, if that refused the files. */
+  let refusedCa: string | undefined;
   let hasExpired = false;
   let checked: { readonly validity: string; readonly flaw: string | undefined } | undefined;
   check();
   const close = every(clock, RELOAD_EVERY_MS, () => {
     try {
       reload();
-      refusal = undefined;
+      [refusal, refusedCa] = [undefined, undefined];
     } catch (error) {
       if (messageOf(error) !== refusal)
         log.write('error', 'certificateRefused', { cert: files.cert, reason: messageOf(error) });
       refusal = messageOf(error);
+      reloadRoots();
     }
     check();
   });
@@ -121,9 +126,47 @@ export function watchTlsFiles(files: TlsFiles, { clock, log, host, onChecked }: 
     lifetimes = lifetimesOf(identity.material, files);
   }
 
+  /** Waits until two checks have found the same CA file, because a tool may be in the middle of replacing the files. */
+  function reloadRoots(): void {
+    const [ca, previous] = [readIfPossible(files.ca), refusedCa];
+    refusedCa = ca;
+    if (ca === undefined || ca !== previous) return;
+    const roots = rootsIn(ca, identity.material.ca);
+    if (roots === undefined || roots === identity.material.ca) return;
+    identity.replace({ ...identity.material, ca: roots });
+    loaded = { ...loaded, ca: roots };
+    checked = undefined;
+    log.write('warn', 'rootsReplaced', { ca: files.ca });
+    lifetimes = lifetimesOf(identity.material, files);
+  }
+
   function expiryOf({ cert }: TlsMaterial): { readonly endsAt: string; readonly endsInMs: number } {
     const endsAt = cert === undefined ? '' : new X509Certificate(cert).validTo;
     return { endsAt, endsInMs: wallMsOf(endsAt) - clock.wallMs() };
+  }
+}
+
+/**
+ * Returns the certificates of a CA file that may be damaged: those that are readable, and those in use whose text is
+ * still in it. Returns `undefined` if none is a root, because such a file says nothing about whom to trust.
+ */
+function rootsIn(file: string, inUse: string): string | undefined {
+  const squeezed = file.replaceAll(/\s|\\[nr]/g, '');
+  const kept = readCertificates(inUse).certificates.filter(({ certificate }) =>
+    squeezed.includes(certificate.raw.toString('base64')),
+  );
+  const all = [...kept, ...readCertificates(file).certificates];
+  if (!all.some(({ certificate }) => isRoot(certificate))) return undefined;
+  return [...new Set(all.map(({ text }) => text))].join('');
+}
+
+/** The refusal of the files has already named a file that cannot be read. */
+function readIfPossible(file: string): string | undefined {
+  try {
+    return readPemFile(file);
+  } catch (error) {
+    if (!SeqError.is(error)) throw error;
+    return undefined;
   }
 }
 

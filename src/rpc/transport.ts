@@ -36,16 +36,17 @@ export function nodeTransport(options: {
   readonly localRoutes?: ReadonlyMap<string, string> | undefined;
   readonly audit: Observer<AuditEvent>;
   readonly onBlocked?: (address: string) => void;
+  readonly onResetFlood?: (address: string) => void;
   readonly onPassword?: () => void;
 }): Transport {
-  const { dial, serve, audit, onBlocked, onPassword } = options;
+  const { dial, serve, audit, onBlocked, onResetFlood, onPassword } = options;
   assert(
     (dial === undefined) === (serve === undefined),
     'a node must use TLS for both dialing and serving, or for neither',
   );
   return {
     channel: (given) => new GrpcChannel({ via: options.localRoutes?.get(given.address), ...given, security: dial }),
-    serve: (given) => GrpcServer.start({ ...given, security: serve, audit, onBlocked, onPassword }),
+    serve: (given) => GrpcServer.start({ ...given, security: serve, audit, onBlocked, onResetFlood, onPassword }),
     probe: acceptsConnection,
   };
 }

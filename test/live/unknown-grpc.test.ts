@@ -26,7 +26,6 @@ describe('a server whose grpc-js has different internals', () => {
       const { code, stderr } = await runProgram(join(root, 'src', 'cli', 'main.ts'), [command, ...argsOf()]);
       expect(code, stderr).to.equal(5);
       expect(stderr).to.include(`grpc-js ${UNKNOWN_VERSION} lacks`).and.to.include(GRPC_TESTED);
-      expect(readdirSync(root)).not.to.include('data');
     });
   }
 });

@@ -44,12 +44,26 @@ export const SHARING_MUTANTS: readonly Mutant[] = [
     to: 'timeoutMs',
     test: ['gateway/backend.test.ts', 'keeps a forwarded advance running when its caller aborts or times out'],
   }),
-  mutant('missed-deadline-is-a-fault', {
-    rule: 'a missed deadline is no violation',
+  mutant('cancelled-call-is-a-fault', {
+    rule: 'a cancelled call is no violation',
     file: 'rpc/server/listener.ts',
-    from: 'if (hasDeadline)',
+    from: 'this.#slow(peer, RESET_FAULTS)',
+    to: 'this.#slow(peer, 1)',
+    test: ['rpc/server/limiters.test.ts', 'keeps a connection that resets as many calls'],
+  }),
+  mutant('unseen-resets-are-free', {
+    rule: 'a flood of resets ends its connection, also if Node hides most of them',
+    file: 'rpc/server/resets.ts',
+    from: 'if (id > lastId + 2)',
     to: 'if (false)',
-    test: ['rpc/server/limiters.test.ts', 'blocks an address for rapid resets, unless the calls have a grpc-timeout'],
+    test: ['rpc/server/limiters.test.ts', 'flood of resets of which it sees only some'],
+  }),
+  mutant('bad-certificate-keeps-removed-root', {
+    rule: 'a removed root stops working whatever else is wrong with the files',
+    file: 'daemon/tls-files.ts',
+    from: 'refusal = messageOf(error); reloadRoots();',
+    to: 'refusal = messageOf(error);',
+    test: ['daemon/tls-files.test.ts', 'stop trusting a removed root although the key file is missing'],
   }),
   mutant('gateway-blocks-an-address', {
     rule: 'a gateway blocks no address',

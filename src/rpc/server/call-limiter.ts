@@ -222,7 +222,9 @@ export class CallLimiter {
     this.stats.openCount -= 1;
     this.#newStreams.delete(call);
     this.#tokenStreams.delete(call);
-    if (this.#unfinished.delete(call)) this.#listener.noteReset(peer, { hasDeadline: call.getDeadline() !== Infinity });
+    if (!this.#unfinished.delete(call)) return;
+    if (call.isMalformed) this.#listener.penalize(peer);
+    else this.#listener.noteReset(peer);
   }
 
   /** Creates the message reader of a call. */
@@ -395,6 +397,12 @@ class LimitedCall extends ServerInterceptingCall {
 
   get startedMs(): number {
     return this.#startedMs;
+  }
+
+  /** For a call that has closed without its request: whether neither its caller nor a deadline has ended it. */
+  get isMalformed(): boolean {
+    const isEndedHere = this.#isHandled || (this.isStream && !http2StreamOf(this.#call).aborted);
+    return isEndedHere && this.getDeadline() === Infinity;
   }
 
   /** Whether this is a stream of requests that holds no part of a message. */

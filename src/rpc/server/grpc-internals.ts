@@ -1,5 +1,5 @@
 import { EventEmitter } from 'node:events';
-import type { Http2Server, Http2Stream, ServerHttp2Stream } from 'node:http2';
+import type { Http2Server, Http2Stream, ServerOptions as Http2Options, ServerHttp2Stream } from 'node:http2';
 import type { Socket } from 'node:net';
 import { Duplex } from 'node:stream';
 import {
@@ -17,6 +17,8 @@ export const GRPC_TESTED = '1.14.7';
 
 /** The private members of a grpc-js server that have no public equivalent. */
 interface ServerInternals {
+  /** The options with which it creates its HTTP/2 servers. */
+  readonly commonServerOptions: Http2Options;
   readonly http2Servers: ReadonlyMap<Http2Server, unknown>;
   /** Counts the open streams of a connection. grpc-js eventually closes a connection that has none. */
   onStreamOpened(stream: ServerHttp2Stream): void;
@@ -57,6 +59,11 @@ export interface ClientAttempt {
 /** Whether the accessors for servers work with the installed grpc-js. */
 export function hasInternals(): boolean {
   return probeInternals((options) => new Server(options));
+}
+
+/** Adds options that grpc-js has no names for. Must be called before it creates an HTTP/2 server. */
+export function addHttp2Options(server: Server, options: Http2Options): void {
+  Object.assign((server as unknown as ServerInternals).commonServerOptions, options);
 }
 
 /** The HTTP/2 servers that grpc-js created. */
@@ -123,6 +130,7 @@ export function probeInternals(make: (options: ServerOptions) => Server): boolea
     const [http2] = http2Servers as unknown[];
     if (http2Servers.length !== 1 || !(http2 instanceof EventEmitter) || typeof internals.onStreamOpened !== 'function')
       return false;
+    if (internals.commonServerOptions?.maxSessionMemory === undefined) return false;
     let openedCount = 0;
     internals.onStreamOpened = () => (openedCount += 1);
     const stream = new TrialStream();

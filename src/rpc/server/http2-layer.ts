@@ -12,6 +12,7 @@ import { FAULTS_MAX } from './abuse-tracker.ts';
 import { type CallLimiter, CALLS_PER_ADDRESS_MAX, LONG_POLL_PATHS } from './call-limiter.ts';
 import { type Listener, type PeerAddress, peerOf } from './listener.ts';
 import { http2ServersOf, noteStream } from './grpc-internals.ts';
+import { isReset, watchStreamResets } from './resets.ts';
 import type { Service } from './service.ts';
 import { timeoutMsOf, UnaryFastPath } from './unary.ts';
 
@@ -60,7 +61,7 @@ export interface LayerOptions {
   readonly services: readonly Service[];
   readonly limiter: CallLimiter;
   readonly responseBytesMax: number;
-  readonly listener: Pick<Listener, 'penalize' | 'noteReset' | 'countFrom'>;
+  readonly listener: Pick<Listener, 'penalize' | 'noteReset' | 'endResetFlood' | 'countFrom'>;
   /** See PortOptions. */
   readonly isShared: boolean;
   /** Called for each new HTTP/2 session. */
@@ -83,8 +84,7 @@ export function installHttp2Layer(
   };
   const queue = new FairQueue({ nowMs: () => clock.nowMs(), defer: nextTurn }, { msPerTurn: CALLS_TURN_MS });
   const addedByAddress = new Map<string, number>();
-  const onStreamReset = (peer: PeerAddress, headers: IncomingHttpHeaders): void =>
-    listener.noteReset(peer, { hasDeadline: timeoutMsOf(headers) !== Infinity });
+  const onStreamReset = (peer: PeerAddress): void => listener.noteReset(peer);
   for (const http2 of http2ServersOf(server)) {
     // Node enforces this once the client acknowledges it. A client that never does may send 64 KiB, and the
     // AbuseTracker counts the resulting faults.
@@ -101,7 +101,11 @@ export function installHttp2Layer(
         addedMax: isShared ? SHARED_ADDED_CALLS_MAX : ADDED_CALLS_MAX,
         isCrowded: listener.countFrom(from) > FULL_CONNECTIONS_PER_ADDRESS_MAX,
       });
-      watchStreamResets(session, (headers) => onStreamReset(peer, headers));
+      watchStreamResets(session, {
+        clock,
+        onEarlyReset: () => onStreamReset(peer),
+        onFlood: () => listener.endResetFlood(peer),
+      });
       watchProtocolErrors(session, () => listener.penalize(peer, PROTOCOL_ERROR_FAULTS));
       watchControlFrames(session, clock, () => listener.penalize(peer, FAULTS_MAX));
     });
@@ -184,7 +188,7 @@ export interface StreamGuardOptions {
   /** Returns true if it serves the call in place of grpc-js. */
   readonly tryServe: (stream: ServerHttp2Stream, headers: IncomingHttpHeaders) => boolean;
   /** Called when a peer has reset a queued call. */
-  readonly onStreamReset: (peer: PeerAddress, headers: IncomingHttpHeaders) => void;
+  readonly onStreamReset: (peer: PeerAddress) => void;
 }
 
 /**
@@ -209,15 +213,10 @@ export function guardStreams(server: Http2Server, { clock, queue, tryServe, onSt
     if (queue.waitingCount >= CALLS_WAITING_MAX) return refuse(stream, constants.NGHTTP2_REFUSED_STREAM);
     const peer = peerOf(stream.session?.socket ?? {});
     queue.enqueue(() => {
-      if (isReset(stream)) onStreamReset(peer, headers);
+      if (isReset(stream)) onStreamReset(peer);
       else begin(stream, headers, rest);
     }, peer.remoteAddress ?? '');
   });
-}
-
-/** A stream that was opened and reset within one socket read is already closed when Node emits it. */
-function isReset({ destroyed, closed }: ServerHttp2Stream): boolean {
-  return destroyed || closed;
 }
 
 /** grpc-js treats a timeout of 2^31 ms or more as expired. Capping it is safe because no connection lasts that long. */
@@ -231,16 +230,6 @@ function refuse(stream: ServerHttp2Stream, code: number): void {
   // Closing with an error code emits 'error', which needs a listener.
   stream.on('error', () => stream.destroy());
   stream.close(code);
-}
-
-/** Reports each immediately reset stream. It listens on the session because such a stream no longer refers to it. */
-export function watchStreamResets(
-  session: ServerHttp2Session,
-  onStreamReset: (headers: IncomingHttpHeaders) => void,
-): void {
-  session.on('stream', (stream, headers) => {
-    if (isReset(stream)) onStreamReset(headers);
-  });
 }
 
 /** Reports a connection that ends because the peer violated HTTP/2, as opposed to disconnecting. */

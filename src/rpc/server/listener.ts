@@ -3,7 +3,7 @@ import type { Clock } from '../../base/clock.ts';
 import { cannotListen, splitAddress } from '../../model/address.ts';
 import { principalOfAltNames } from '../auth/access.ts';
 import { certificateOf, TlsAcceptor, type TlsAcceptorOptions, type TlsIdentity } from '../auth/tls.ts';
-import { AbuseTracker, ADDRESSES_MAX } from './abuse-tracker.ts';
+import { AbuseTracker, ADDRESSES_MAX, FAULTS_MAX } from './abuse-tracker.ts';
 import { ConnectionAgeLimiter, MAX_CONNECTION_AGE_MS } from './connection-age.ts';
 import { FileLimit } from './file-limit.ts';
 
@@ -22,8 +22,10 @@ export const PACED_OFFENCE_MS = 150;
 const PACED_WAIT_MAX_MS = 3_000;
 /** The faults of such an address count this many times for its connections, so that a reconnect earns nothing. */
 const PACED_FAULT_FACTOR = 16;
-/** What a missed deadline counts towards that pace. It is no violation, but a flood of resets may claim to be one. */
-const MISSED_DEADLINE_FAULTS = 1 / 16;
+/**
+ * What a call that was reset before it began counts towards that pace. Any client does that when this process stalls.
+ */
+const RESET_FAULTS = 1 / 16;
 
 const processFiles = new FileLimit();
 
@@ -69,6 +71,8 @@ export interface PortOptions {
   readonly isShared?: boolean;
   /** Called when an address becomes blocked. */
   readonly onBlocked?: ((address: string) => void) | undefined;
+  /** Called when a connection is closed because it has reset too many calls. */
+  readonly onResetFlood?: ((address: string) => void) | undefined;
 }
 
 /** What a port speaks. */
@@ -217,7 +221,7 @@ export class Listener {
   /** Records `count` protocol violations by a peer. Too many block its address, or slow it if others may share it. */
   penalize(peer: PeerAddress, count = 1): void {
     const from = peer.remoteAddress ?? '';
-    if (this.#options.isShared || this.#nodeAddresses.has(from)) return this.#slow(peer, count);
+    if (this.#options.isShared || this.#nodeAddresses.has(from)) return void this.#slow(peer, count);
     const wasAllowed = this.#abuse.isAllowed(from);
     if (this.#abuse.penalize(from, count)) return;
     this.#closeFaulty(this.#byPeer.get(keyOf(peer)));
@@ -226,10 +230,18 @@ export class Listener {
     this.#options.onBlocked?.(from);
   }
 
-  /** Records a call that its peer reset before it began. With a deadline, that happens whenever this process stalls. */
-  noteReset(peer: PeerAddress, { hasDeadline }: { readonly hasDeadline: boolean }): void {
-    if (hasDeadline) this.#slow(peer, MISSED_DEADLINE_FAULTS);
-    else this.penalize(peer);
+  /** Records a call that its peer reset before it began. Too many pace its address and close its connection. */
+  noteReset(peer: PeerAddress): void {
+    if (this.#slow(peer, RESET_FAULTS) === 'closed') this.#options.onResetFlood?.(peer.remoteAddress ?? '');
+  }
+
+  /** Closes a connection that has reset more calls than any client has reason to. */
+  endResetFlood(peer: PeerAddress): void {
+    const connection = this.#byPeer.get(keyOf(peer));
+    if (connection === undefined || connection.socket.destroyed) return;
+    this.#options.onResetFlood?.(connection.from);
+    this.penalize(peer, FAULTS_MAX);
+    this.#closeFaulty(connection);
   }
 
   /** Closes a peer's connection for a protocol violation. */
@@ -345,17 +357,18 @@ export class Listener {
   }
 
   /** Paces the address once it has too many faults, and closes the connection once that has. */
-  #slow(peer: PeerAddress, count: number): void {
+  #slow(peer: PeerAddress, count: number): 'closed' | undefined {
     const key = keyOf(peer);
     const connection = this.#byPeer.get(key);
-    if (connection?.isNode) return;
+    if (connection?.isNode) return undefined;
     const isPaced = !this.#strain.penalize(peer.remoteAddress ?? '', count);
-    if (connection === undefined || connection.socket.destroyed) return;
-    if (this.#strain.penalize(key, isPaced ? count * PACED_FAULT_FACTOR : count)) return;
+    if (connection === undefined || connection.socket.destroyed) return undefined;
+    if (this.#strain.penalize(key, isPaced ? count * PACED_FAULT_FACTOR : count)) return undefined;
     this.#closeFaulty(connection);
     const nowMs = this.#options.clock.nowMs();
     const delayMs = Math.max(0, this.#pacedUntilMs - nowMs) + PACED_OFFENCE_MS;
     if (delayMs <= PACED_WAIT_MAX_MS / 2) this.#pacedUntilMs = nowMs + delayMs;
+    return 'closed';
   }
 
   #serve(connection: Connection, socket: Socket): void {

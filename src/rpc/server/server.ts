@@ -11,6 +11,7 @@ import type { LocalTokenGuard } from '../auth/local-token.ts';
 import { RESPONSE_BYTES_MAX } from '../limits.ts';
 import { AdmissionQueue } from './admission.ts';
 import { CallLimiter } from './call-limiter.ts';
+import { addHttp2Options } from './grpc-internals.ts';
 import { CALLS_PER_CONNECTION_MAX, installHttp2Layer } from './http2-layer.ts';
 import {
   Listener,
@@ -22,6 +23,7 @@ import {
 } from './listener.ts';
 import { type CallStats, type MethodCounts, sumMethods } from './method-stats.ts';
 import { awaitPreface } from './preface.ts';
+import { NODE_RESET_LIMITS } from './resets.ts';
 import type { Service } from './service.ts';
 
 /** The default for `maxRequestBytes`. */
@@ -147,6 +149,7 @@ export class GrpcServer implements RpcServer {
       interceptors: [this.#calls.interceptor],
     });
     for (const { definition, implementation } of services) this.#server.addService(definition, implementation);
+    addHttp2Options(this.#server, NODE_RESET_LIMITS);
     // The listener terminates TLS, so grpc-js always sees plaintext HTTP/2.
     this.#injector = this.#server.createConnectionInjector(ServerCredentials.createInsecure());
     installHttp2Layer(this.#server, {

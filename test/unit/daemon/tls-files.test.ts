@@ -1,4 +1,4 @@
-import { writeFileSync } from 'node:fs';
+import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.ts';
@@ -133,6 +133,47 @@ describe('the certificate files of a node', () => {
       close();
     });
   }
+
+  type Made = Awaited<ReturnType<typeof made>>;
+  for (const [what, damage] of Object.entries<(kept: Made, other: Made) => void>({
+    'the certificate does not match the key': (_, { own }) => writeFileSync(files.cert, own.cert),
+    'the key file is missing': () => rmSync(files.key),
+    'the new certificate is of an unknown root': ({ ca }, { own }) => put({ ca, own }),
+    'the remaining root is quoted': ({ ca }) => writeFileSync(files.ca, JSON.stringify(ca.cert)),
+    'the CA file ends in half a certificate': ({ ca }, other) =>
+      writeFileSync(files.ca, ca.cert + other.ca.cert.slice(0, 99)),
+  })) {
+    it(`stop trusting a removed root although ${what}`, async () => {
+      const [kept, removed] = [await made(100), await made(100)];
+      const restore = () => (put(kept), writeFileSync(files.ca, kept.ca.cert + removed.ca.cert));
+      restore();
+      let trouble: string | undefined;
+      const { identity, close } = watchTlsFiles(files, { clock, log, onChecked: (found) => void (trouble = found) });
+      put(kept);
+      damage(kept, await made(100));
+      clock.advance(RELOAD_EVERY_MS);
+      expect(identity.material.ca, 'the files may be half written').to.include(removed.ca.cert);
+      clock.advance(3 * RELOAD_EVERY_MS);
+      expect(identity.material).to.include({ ca: kept.ca.cert, cert: kept.own.cert });
+      expect(said).to.deep.equal(['error certificateRefused', 'warn rootsReplaced']);
+      expect(trouble).to.be.a('string');
+      restore();
+      clock.advance(RELOAD_EVERY_MS);
+      expect([identity.material.ca, trouble]).to.deep.equal([kept.ca.cert + removed.ca.cert, undefined]);
+      close();
+    });
+  }
+
+  it('stop trusting a removed root that signed their own certificate, and report that certificate', async () => {
+    let trouble: string | undefined;
+    const { identity, close } = watchTlsFiles(files, { clock, log, onChecked: (found) => void (trouble = found) });
+    const { ca } = await made(100);
+    writeFileSync(files.ca, ca.cert);
+    clock.advance(4 * RELOAD_EVERY_MS);
+    expect(identity.material.ca).to.equal(ca.cert);
+    expect(trouble).to.include('does not chain to any valid root');
+    close();
+  });
 
   it('log certificatePassedOver at startup for a malformed root, and fail the start without any root', async () => {
     const next = await made(100);

@@ -46,6 +46,7 @@ describe('the internals of grpc-js', () => {
     'http2Servers is an array': changed((server) => {
       server['http2Servers'] = Object.assign([], { set: () => undefined, keys: () => [], get: () => undefined });
     }),
+    'commonServerOptions is renamed': changed(moved('commonServerOptions')),
     'onStreamOpened is renamed': changed((server) => {
       const count = server['onStreamOpened'];
       server['onStreamOpened'] = undefined;

@@ -25,6 +25,7 @@ import {
   REDUCED_CALLS_MAX,
 } from '../../../../src/rpc/server/http2-layer.ts';
 import { RECEIVE_BUDGET_BYTES } from '../../../../src/rpc/message-reader.ts';
+import { RESET_RATE } from '../../../../src/rpc/server/resets.ts';
 import { GrpcServer, type ServeOptions } from '../../../../src/rpc/server/server.ts';
 import { Handlers } from '../../../../src/rpc/server/service.ts';
 import {
@@ -51,12 +52,13 @@ describe('limiters of a gRPC server', () => {
   const sockets: Socket[] = [];
   const sessions: ClientHttp2Session[] = [];
   let blocked: string[];
+  let floods: string[];
 
   beforeEach(() => start());
 
   async function start(options: Partial<ServeOptions> = {}): Promise<void> {
     clock = new VirtualClock();
-    blocked = [];
+    [blocked, floods] = [[], []];
     const handlers = new Handlers({ clock, onBug: (error) => expect.fail(String(error)) });
     const implementation = {
       getRoute: handlers.unary(({ setsVersion }: GetRouteRequest) => {
@@ -78,6 +80,7 @@ describe('limiters of a gRPC server', () => {
       services,
       clock,
       onBlocked: (address) => blocked.push(address),
+      onResetFlood: (address) => floods.push(address),
       ...options,
     });
     port = Number(server.address.split(':')[1]);
@@ -408,25 +411,45 @@ describe('limiters of a gRPC server', () => {
     await http2();
   });
 
-  /** Calls that are reset in the same read that opens them, and then a PING, whose answer shows that they were read. */
-  async function resetCalls(socket: Socket, headers: readonly (readonly [string, string])[]): Promise<void> {
-    const calls = Array.from({ length: FAULTS_MAX }, (_, at) => [
-      headerFrames(callHeaders(RouteServiceService.getRoute.path, headers), 2 * at + 1),
-      frame({ type: TYPES.rstStream, stream: 2 * at + 1, payload: Buffer.of(0, 0, 0, 8) }),
-    ]);
-    const mark = Buffer.from('all read');
-    let isRead = false;
-    socket.on('data', (chunk: Buffer) => (isRead ||= chunk.includes(mark)));
-    socket.write(Buffer.concat([GREETING, ...calls.flat(), frame({ type: TYPES.ping, payload: mark })]));
-    await untilTrue(() => isRead || socket.destroyed);
+  /**
+   * Sends rounds of calls that are reset in the read that opens them, until the server has read all or closes the
+   * connection. The answer to a PING shows that a round was read.
+   */
+  async function resetCalls(socket: Socket, { count, perRound = 64 }: { count: number; perRound?: number }) {
+    const [headers, mark] = [callHeaders(RouteServiceService.getRoute.path), Buffer.from('all read')];
+    socket.write(GREETING);
+    for (let first = 0; first < count && !socket.destroyed; first += perRound) {
+      const calls = Array.from({ length: perRound }, (_, at) => 2 * (first + at) + 1).flatMap((stream) => [
+        headerFrames(headers, stream),
+        frame({ type: TYPES.rstStream, stream, payload: Buffer.of(0, 0, 0, constants.NGHTTP2_CANCEL) }),
+      ]);
+      const isRead = Promise.withResolvers<void>();
+      const onData = (chunk: Buffer) => chunk.includes(mark) && isRead.resolve();
+      socket.on('data', onData).on('close', isRead.resolve);
+      socket.write(Buffer.concat([...calls, frame({ type: TYPES.ping, payload: mark })]));
+      await isRead.promise;
+      socket.off('data', onData).off('close', isRead.resolve);
+      clock.advance(0);
+    }
   }
 
-  it('blocks an address for rapid resets, unless the calls have a grpc-timeout', async () => {
-    await resetCalls(await dial(), [['grpc-timeout', '5m']]);
-    expect([connections().faultyCount, blocked]).to.deep.equal([0, []]);
-    await resetCalls(await dial(), []);
-    await untilTrue(() => blocked.length === 1);
+  it('keeps a connection that resets as many calls as an address may have open', async () => {
+    const socket = await dial();
+    await resetCalls(socket, { count: CALLS_PER_ADDRESS_MAX });
+    expect([socket.destroyed, connections().faultyCount, blocked, floods]).to.deep.equal([false, 0, [], []]);
   });
+
+  for (const [what, perRound] of Object.entries({
+    'sees each': 64,
+    'sees only some, above its limit of streams': 1_000,
+  })) {
+    it(`closes a connection for a flood of resets of which it ${what}, and reports that`, async () => {
+      const socket = await dial();
+      await resetCalls(socket, { count: 2 * RESET_RATE.burst, perRound });
+      expect([socket.destroyed, connections().faultyCount, floods]).to.deep.equal([true, 1, ['127.0.0.1']]);
+      await untilTrue(() => server.stats.calls.openCount === 0);
+    });
+  }
 
   it('with isShared closes an abusive connection and throttles new ones instead of blocking', async () => {
     server.cut();
@@ -434,7 +457,7 @@ describe('limiters of a gRPC server', () => {
     const bystander = await dial();
     bystander.write(GREETING);
     const offender = await dial();
-    await Promise.all([resetCalls(offender, []), cut(offender)]);
+    await Promise.all([resetCalls(offender, { count: 2 * RESET_RATE.burst }), cut(offender)]);
     const newcomers = [await dial(), await dial()];
     for (const socket of newcomers) socket.write(GREETING);
     await untilTrue(() => connections().openCount === 3);
@@ -478,7 +501,7 @@ describe('limiters of a gRPC server', () => {
     channel.close();
   });
 
-  it('does not count immediately reset calls as open, and closes the connection after too many', async () => {
+  it('does not count immediately reset calls as open', async () => {
     const socket = await dial(PREFACE);
     const payload = callHeaders('/seqsvr.v1.RouteService/GetRoute');
     const takenBack = Array.from({ length: 100 }, (_, at) => 1 + 2 * at).flatMap((stream) => [
@@ -490,15 +513,6 @@ describe('limiters of a gRPC server', () => {
     socket.write(frame({ type: TYPES.headers, flags: FLAGS.endHeaders, stream: 201, payload }));
     await untilTrue(() => server.stats.calls.openCount === 1 && socket.bytesRead > 0);
     expect(server.stats.calls).to.include({ openCount: 1, refusedCount: 0, unfinishedCount: 0 });
-    const end = cut(socket);
-    const more = Array.from({ length: FAULTS_MAX }, (_, at) => 203 + 2 * at).flatMap((stream) => [
-      frame({ type: TYPES.headers, flags: FLAGS.endHeaders, stream, payload }),
-      frame({ type: TYPES.rstStream, stream, payload: Buffer.from([0, 0, 0, constants.NGHTTP2_CANCEL]) }),
-    ]);
-    socket.write(Buffer.concat(more));
-    await end;
-    await untilTrue(() => server.stats.calls.openCount === 0);
-    expect(connections()).to.include({ openCount: 0, faultyCount: 1 });
   });
 
   for (const [what, ending] of Object.entries({
