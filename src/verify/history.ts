@@ -78,6 +78,12 @@ export function headlineOf({ kind, uid, key, why }: Violation): string {
   return `${kind}: ${key === undefined ? `uid ${uid}` : `key ${quote(key)}`}: ${why}`;
 }
 
+/** Formats a fault with its times in seconds. */
+export function faultLine({ fault, fromNs, toNs }: Fault): string {
+  const times = [fromNs, toNs].flatMap((ns) => (ns === undefined ? [] : (ns / 1e9).toFixed(1)));
+  return `${times.join(' to ')} s: ${fault}`;
+}
+
 /** Formats a line of a history file: one JSON object, with 64-bit numbers as strings. */
 export function operationToLine(entry: AnyOperation | Fault): string {
   return JSON.stringify(entry, (_, value: unknown) => (typeof value === 'bigint' ? value.toString() : value));

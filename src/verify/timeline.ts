@@ -1,10 +1,19 @@
-import { type AnyOperation, counterOf, type Fault, headlineOf, operationToLine, type Violation } from './history.ts';
+import {
+  type AnyOperation,
+  counterOf,
+  type Fault,
+  faultLine,
+  headlineOf,
+  operationToLine,
+  type Violation,
+} from './history.ts';
 
 /** The maximum number of violations drawn. The rest are only counted. */
 const DRAWN_MAX = 5;
 /** The maximum number of operations drawn per violation, which keeps the page responsive. */
 export const OPERATIONS_MAX = 400;
 const FAULTS_MAX = 50;
+const LISTED_FAULTS_MAX = 1_000;
 /** Longer names and errors are truncated. */
 const NAME_MAX = 40;
 const ERROR_MAX = 300;
@@ -76,11 +85,9 @@ content="default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inlin
 </head>
 <body>
 <h1>${escaped(title)}</h1>
-<p>${violations.length} violations in ${operations.length} operations. Columns are moments in order, not to scale; \
-only the counter of the violation is drawn, because counters are independent.
-Hover over a bar for its call and its outcome.</p>
-<p class="key">${LEGEND}</p>
-<ol>${links.join('')}</ol>
+<p>${violations.length} violations in ${operations.length} operations.</p>
+${faultList(faults)}
+${violations.length === 0 ? '' : `${EXPLANATION}\n<ol>${links.join('')}</ol>`}
 ${more}
 ${sections.join('\n')}
 <script>document.getElementById(location.hash.slice(1) || 'v1-operation')\
@@ -88,6 +95,11 @@ ${sections.join('\n')}
 </body>
 </html>
 `;
+}
+
+function faultList(faults: readonly Fault[]): string {
+  const items = faults.slice(0, LISTED_FAULTS_MAX).map((fault) => `<li>${escaped(faultLine(fault))}</li>`);
+  return items.length === 0 ? '' : `<ul>${items.join('')}</ul>`;
 }
 
 const STYLE = `
@@ -114,6 +126,11 @@ const LEGEND = (
 )
   .map(([colour, meaning]) => `<span style="background:${colour}">${meaning}</span>`)
   .join('');
+
+const EXPLANATION = `<p>Columns are moments in order, not to scale; \
+only the counter of the violation is drawn, because counters are independent.
+Hover over a bar for its call and its outcome.</p>
+<p class="key">${LEGEND}</p>`;
 
 function section(violation: Violation, number: number, window: TimelineWindow): string {
   const { earlier, operation } = violation;

@@ -218,6 +218,7 @@ const STEPS: readonly Step[] = [
   { line: 'bench --keys 100 --duration 200ms --warm-up 0s --callers 4 --yes', kind: 'Bench' },
   { line: 'bench', codes: [5], says: 'give --yes to proceed' },
   // Whether it passes is a matter of the machine that the tests run on.
+  { line: 'check guarantees --duration 500ms --history FOLDER/check.jsonl', kind: 'Verification' },
   { line: 'check perf --duration 300ms --warm-up 0s --yes', codes: [0, 1], kind: 'PerformanceCheck' },
   { line: 'verify --history FOLDER/history.jsonl', kind: 'Verification' },
   { line: 'cert create-ca --out FOLDER/tls', kind: 'CertificateMade' },

@@ -1,7 +1,6 @@
 import { assert } from '../../base/assert.ts';
 import { Canceller, type CancelSignal } from '../../base/cancellation.ts';
 import { type Clock, every, systemClock } from '../../base/clock.ts';
-import { parseDurationMs } from '../../base/duration.ts';
 import { SeqError } from '../../base/errors.ts';
 import { quoteIfNeeded } from '../../base/quote.ts';
 import { systemRandom } from '../../base/random.ts';
@@ -16,13 +15,14 @@ import {
   type ConnectionFlags,
   LONG_RUNNING_OPTIONS,
   parseLongRunning,
-  parseInteger,
   YES,
 } from '../connect/connection.ts';
 import { print } from '../print/output.ts';
 import { confirm, type Streams } from '../print/terminal.ts';
 import { MACHINE_CHECKS } from '../doctor/command.ts';
 import { withSession } from '../connect/session.ts';
+import { parseInRange, parseTime } from '../connect/ranges.ts';
+import { guaranteesCommand } from '../verify/check-guarantees.ts';
 
 const RATE_MAX = 10_000_000;
 const CALLERS_MAX = 10_000;
@@ -32,7 +32,6 @@ const CLIENTS_MAX = 1_000;
 const UIDS_MAX = 10_000_000;
 /** The limit for all callers together at an unlimited rate. */
 const CLOSED_LOOP_UIDS_MAX = 1_000_000;
-const DURATION_MAX_MS = 24 * 3_600_000;
 
 const KEY_PREFIX = 'seqctl-bench/';
 
@@ -135,6 +134,7 @@ export const checkCommand = defineNoun({
   suggestedFirst: ['perf'],
   commands: [
     ...MACHINE_CHECKS,
+    guaranteesCommand,
     defineCommand({
       usage: 'perf',
       summary: 'Check throughput, latency and order under a standard load',
@@ -177,23 +177,6 @@ function loadArgs(flags: LoadFlags): Omit<BenchArgs, 'rate' | 'clients' | 'calle
   const warmUpMs = parseTime('--warm-up', flags['warm-up'], 0);
   const uids = flags.uids === undefined ? undefined : parseInRange('--uids', flags.uids, 1, UIDS_MAX);
   return { ...parseLongRunning(flags), uids, warmUpMs, durationMs, strict: flags.strict, isConfirmed: flags.yes };
-}
-
-function parseTime(flag: string, text: string, minMs: number): number {
-  const ms = parseDurationMs(text);
-  if (ms < minMs || ms > DURATION_MAX_MS)
-    throw new SeqError(
-      'INVALID_ARGUMENT',
-      `${flag} must be ${minMs}ms to ${DURATION_MAX_MS / 3_600_000}h, got ${text}`,
-    );
-  return ms;
-}
-
-function parseInRange(flag: string, text: string, min: number, max: number): number {
-  const value = parseInteger(flag, text);
-  if (value < min || value > max)
-    throw new SeqError('INVALID_ARGUMENT', `${flag} must be in [${min}, ${max}], got ${value}`);
-  return value;
 }
 
 /** The validated flags of a benchmark. */

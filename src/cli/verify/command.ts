@@ -33,7 +33,7 @@ export const verifyCommand = defineNoun({
     '$0 verify --history run.jsonl': 'Print OK, or VIOLATED with the offending pairs (exit code 1)',
     '$0 verify --history run.jsonl --timeline run.html': 'Also draw the violations on a timeline',
   },
-  seeAlso: ['bench'],
+  seeAlso: ['check guarantees', 'bench'],
   run: (args, { output }) =>
     verify({ history: args.history, timeline: args.timeline, output: parseFormat(args.output) }, output),
 });
@@ -43,7 +43,13 @@ export const verifyCommand = defineNoun({
  * INVALID_ARGUMENT if the file is unreadable, malformed or empty.
  */
 export async function verify(
-  args: { readonly history: string; readonly timeline: string | undefined; readonly output: Format },
+  args: {
+    readonly history: string;
+    readonly timeline: string | undefined;
+    /** Writes the timeline without a violation too, for its list of faults. */
+    readonly isTimelineRequired?: boolean;
+    readonly output: Format;
+  },
   output: Output,
 ): Promise<number> {
   const history = await readHistory(args.history);
@@ -58,9 +64,17 @@ export async function verify(
     throw new SeqError('INVALID_ARGUMENT', `${args.history} has no operation: nothing would be checked`);
   const result = checkHistory(operations);
   const { violations, isValid } = result;
-  const timeline = isValid ? undefined : args.timeline;
+  const timeline = isValid && !args.isTimelineRequired ? undefined : args.timeline;
   if (timeline !== undefined)
-    write(timeline, timelineHtml({ title: `Violations in ${args.history}`, violations, operations, faults }));
+    write(
+      timeline,
+      timelineHtml({
+        title: `${isValid ? 'No violation' : 'Violations'} in ${args.history}`,
+        violations,
+        operations,
+        faults,
+      }),
+    );
   else if (args.timeline !== undefined) output.talk('no timeline was written: nothing is violated');
   const body = { ...bodyOf(history, result), history: args.history, timeline };
   print(output, args.output, { kind: 'Verification', body, table: tableOf(body, violations) });
