@@ -24,7 +24,7 @@ const packages = new Set<string>();
 for (const file of files) {
   for (const [, target = ''] of readFileSync(join(root, file), 'utf8').matchAll(IMPORT)) {
     if (target.startsWith('.'))
-      files.add(posix.join(posix.dirname(file), file.endsWith('.d.ts') ? target.replace(/\.js$/, '.d.ts') : target));
+      files.add(posix.join(posix.dirname(file), file.endsWith('.d.ts') ? target.replace(/\.ts$/, '.d.ts') : target));
     else packages.add(target.split('/', target.startsWith('@') ? 2 : 1).join('/'));
   }
 }

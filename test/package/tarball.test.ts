@@ -10,7 +10,7 @@ import { temporaryFolder } from '../harness/temporary-folder.ts';
 /** The package is a tool that many download: what makes it larger is to be on purpose. */
 const PACKED_BYTES_MAX = 3_300_000;
 
-const RELATIVE_IMPORT = /\b(?:from |import |import\()['"](\.[^'"]+)\.js['"]/g;
+const RELATIVE_IMPORT = /\b(?:from |import |import\()['"](\.[^'"]+)\.ts['"]/g;
 
 const SCRIPT = `
 import { readFileSync } from 'node:fs';
