@@ -53,6 +53,11 @@ export const initCommand = defineNoun({
       describe: 'Comma-separated AllocSvrs as NAME=HOST:PORT (default: one per store, at PORT+20)',
       requiresArg: true,
     },
+    'caller-ports': {
+      type: 'boolean',
+      default: false,
+      describe: 'With --peers, serve the Redis protocol at PORT-13 and HTTP at PORT-11 of each AllocSvr',
+    },
     out: {
       type: 'string',
       demandOption: true,
@@ -121,6 +126,7 @@ export const initCommand = defineNoun({
       newSet: args['new-set'] === undefined ? undefined : parseUidRange(args['new-set']),
       insecure: args.insecure,
       hasAdminPorts: args['admin-ports'],
+      hasCallerPorts: args['caller-ports'],
       isTls: args.tls,
       days: args.days === undefined ? undefined : requireDays(parseInteger('--days', args.days)),
       tlsDir: args['tls-dir'],

@@ -41,6 +41,8 @@ export interface InitOptions {
   readonly allocs: readonly NamedAddress[];
   /** The layout of --hosts: one process on each machine, ports for Redis and HTTP, and one active AllocSvr. */
   readonly isCombined?: boolean;
+  /** Gives the AllocSvrs ports for Redis and HTTP in the other layout too. */
+  readonly hasCallerPorts?: boolean;
   /** 32 hex digits. */
   readonly clusterId: string;
   /** The cluster id of the `serve` node that the files are for. Absent: a new cluster. */
@@ -89,10 +91,11 @@ export function initFiles(options: InitOptions): InitFile[] {
     'name',
     [...stores, ...allocs].map(({ name }) => name),
   );
+  const hasCallerPorts = isCombined || options.hasCallerPorts === true;
   const addresses = [
     ...members.flatMap(({ address, peerAddress }) => [address, peerAddress]),
     ...allocs.map(({ address }) => address),
-    ...(isCombined ? allocs.flatMap(({ address }) => Object.values(callerPortsFor(address)).filter(isLoopback)) : []),
+    ...(hasCallerPorts ? allocs.flatMap(({ address }) => callerAddressesFor(address)) : []),
   ];
   rejectDuplicates('address', addresses);
   requireProtection(addresses, options);
@@ -133,7 +136,7 @@ export function initFiles(options: InitOptions): InitFile[] {
       fileOf('alloc', alloc, {
         advertise: alloc.address,
         stores: stores.map(({ address }) => address),
-        ...(isCombined ? callerPortsFor(alloc.address) : {}),
+        ...(hasCallerPorts ? callerPortsFor(alloc.address) : {}),
       }),
     ),
   ];
@@ -150,8 +153,13 @@ export function allocAddressFor(storeAddress: string): string {
 }
 
 export function callerPortsFor(allocAddress: string): Readonly<Record<'redisListen' | 'httpListen', string>> {
-  const listenAt = (offset: number): string => listenFor(withPortOffset(allocAddress, offset - ALLOC_PORT_OFFSET));
-  return { redisListen: listenAt(REDIS_PORT_OFFSET), httpListen: listenAt(HTTP_PORT_OFFSET) };
+  const [redis, http] = callerAddressesFor(allocAddress);
+  return { redisListen: listenFor(redis), httpListen: listenFor(http) };
+}
+
+function callerAddressesFor(allocAddress: string): [redis: string, http: string] {
+  const addressAt = (offset: number): string => withPortOffset(allocAddress, offset - ALLOC_PORT_OFFSET);
+  return [addressAt(REDIS_PORT_OFFSET), addressAt(HTTP_PORT_OFFSET)];
 }
 
 /** Throws INVALID_ARGUMENT if `seqsvr config check` would reject the file. */

@@ -31,6 +31,18 @@ describe('init', () => {
     expect(store).to.deep.include({ geometry: { ...newSet, uidsPerSection: 100_000 }, keySlots: 0 });
   });
 
+  it('opens the Redis and HTTP ports of the AllocSvrs only on request', () => {
+    const allocOf = (options: InitOptions) => parseConfig(initFiles(options).at(-1)!.text, 'alloc-c');
+    const ports = { redisListen: '0.0.0.0:7078', httpListen: '0.0.0.0:7080' };
+    expect(allocOf({ ...OPTIONS, hasCallerPorts: true })).to.include(ports);
+    expect(Object.values(allocOf(OPTIONS))).not.to.include(ports.redisListen);
+  });
+
+  it('rejects a Redis port that another node uses', () => {
+    const allocs = parseNamed('--allocs', 'x=10.0.0.1:7084');
+    expect(() => initFiles({ ...OPTIONS, allocs, hasCallerPorts: true })).to.throw('10.0.0.1:7071');
+  });
+
   it('listens on IPv4 and IPv6 for a host name', () => {
     const files = initFiles({ ...OPTIONS, stores: parseNamed('--peers', 'a=one.test:7071') });
     const [store, alloc] = files.map(({ name, text }) => parseConfig(text, name));
