@@ -34,6 +34,7 @@ describe('a real AllocSvr whose stores are all replaced', function () {
   });
 
   it('serves every call while they are replaced one after the other', async () => {
+    await cluster.run('config', 'set-context', 'east', '--endpoints', cluster.storeEndpoints);
     for (const number of [1, 2, 3]) {
       const [old, name] = [`store-${number}`, `store-${number + 3}`];
       const address = await cluster.startJoiner(name);
@@ -49,8 +50,12 @@ describe('a real AllocSvr whose stores are all replaced', function () {
       );
       expect(code, stderr).to.equal(0);
       expect(stderr).to.include(`'stores' in the config of alloc-1 still names ${cluster.addressOf(old)}`);
+      const [, updated = ''] = /run "seqctl config set-context east --endpoints '(.*)'"/.exec(stderr) ?? [];
+      expect(updated.split(','), stderr).to.have.length(3).and.include(address).and.not.include(cluster.addressOf(old));
+      await cluster.run('config', 'set-context', 'east', '--endpoints', updated);
       await cluster.ended(old, LIMIT_MS);
     }
+    await cluster.run('config', 'delete-context', 'east');
     await cluster.outlastLease('alloc-1');
     await steady.close();
     expect(history.operations.length).to.be.above(50);

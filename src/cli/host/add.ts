@@ -40,10 +40,15 @@ export function hostAdd(args: AddArgs, streams: Streams): Promise<number> {
     if (args.replaces !== undefined && old === undefined && members.every((member) => member.nodeUuid !== nodeUuid))
       throw invalid(`--replaces must be one of ${members.map((one) => one.address).join(', ')}, got ${oldAddress}`);
     const by = { name: status.name, address };
+    const updateContext = (): void => {
+      const endpoints = [...new Set([...args.endpoints.filter((endpoint) => endpoint !== oldAddress), address])];
+      if (new Settings(args.context).replaceEndpoints({ from: args.endpoints, to: endpoints }))
+        streams.output.talk(`your context now names ${endpoints.join(', ')}`);
+    };
     const changeVoters = (isDryRun: boolean, to: Streams): Promise<number> =>
       old === undefined
-        ? memberAdd({ ...args, ...by, isLearner: false, waits: true, isDryRun }, to)
-        : memberReplace({ ...args, name: old.name, by, isConfirmed: true, waits: true, isDryRun }, to);
+        ? memberAdd({ ...args, ...by, isLearner: false, waits: true, isDryRun, updateContext }, to)
+        : memberReplace({ ...args, name: old.name, by, isConfirmed: true, waits: true, isDryRun, updateContext }, to);
     const joining = parseAllocId((await session.awaitStatus(allocAddressFor(address), notRunning)).name);
     // The checks of a dry run come first, so that a refused store leaves the AllocSvrs as they are.
     await changeVoters(true, { ...streams, output: { ...streams.output, out: () => undefined } });
@@ -71,9 +76,6 @@ export function hostAdd(args: AddArgs, streams: Streams): Promise<number> {
       await removeAlloc(session.finder, { name: leaving, note: `replaced by ${args.host}` });
       await updateStandbys(session, { joining, leaving, reason });
     }
-    const endpoints = new Set([...args.endpoints.filter((endpoint) => endpoint !== oldAddress), address]);
-    if (new Settings(args.context).replaceEndpoints({ from: args.endpoints, to: [...endpoints] }))
-      streams.output.talk(`your context now names ${[...endpoints].join(', ')}`);
     await warnOfTokens({ ...args, endpoints: [address] }, streams.output);
     return EXIT.ok;
   });

@@ -18,8 +18,9 @@ import { checkAdd, checkChange, checkUpdate } from './checks.ts';
 import { memberConfig } from './config.ts';
 import { memberReplace } from './replace.ts';
 import { MEMBER_COLUMNS, memberRow, printMember, promotionProgress } from './rows.ts';
+import { reportOutdatedContexts } from './outdated-contexts.ts';
 import { reportStaleConfigs } from './stale-configs.ts';
-import { fetchJoiningMember, type JoiningMember, type MemberArgs } from './target.ts';
+import { fetchJoiningMember, type JoinArgs, type JoiningMember, type MemberArgs } from './target.ts';
 import { print } from '../print/output.ts';
 import { renderTable } from '../print/table.ts';
 import { withSession } from '../connect/session.ts';
@@ -275,7 +276,7 @@ function memberList(args: ConnectionArgs, streams: Streams): Promise<number> {
 
 /** `seqctl member add NAME ADDR` waits until the member is a voter, unless it is added as a learner. */
 export function memberAdd(
-  args: MemberArgs & { readonly address: string; readonly isLearner: boolean; readonly waits: boolean },
+  args: JoinArgs & { readonly address: string; readonly isLearner: boolean },
   streams: Streams,
 ): Promise<number> {
   const name = parseName(args.name, 'NAME');
@@ -301,7 +302,10 @@ export function memberAdd(
     }
     if (args.waits && !args.isLearner)
       await session.until(`the promotion of ${name}`, (members) => promotionProgress(members.find(isNew), name));
-    return printMember(session, streams, { args, kind: 'MemberAdded', is: isNew });
+    await printMember(session, streams, { args, kind: 'MemberAdded', is: isNew });
+    args.updateContext?.();
+    reportOutdatedContexts(streams.output, { before, added: address });
+    return EXIT.ok;
   });
 }
 
@@ -353,6 +357,7 @@ function memberRemove(
       table: `${name} (id ${id}) is removed\n`,
     });
     await reportStaleConfigs(args, streams, { address, members: before });
+    reportOutdatedContexts(streams.output, { before, removed: address });
     return EXIT.ok;
   });
 }
@@ -376,11 +381,14 @@ function memberUpdate(
     for (const warning of warnings) streams.output.talk(`warning: ${warning}`);
     const change = updateText(member, { peerAddress, address });
     if (args.isDryRun) return printDryRun(streams, args, { command: 'member update', change });
+    const { members: before } = await session.list();
     await session.change(
       (channel, options) => channel.call(Admin.updateMember, { name, peerAddress, address }, options),
       (members) => isUpdated(members.find(isTarget)),
     );
-    return printMember(session, streams, { args, kind: 'MemberUpdated', is: isTarget });
+    await printMember(session, streams, { args, kind: 'MemberUpdated', is: isTarget });
+    if (address !== '') reportOutdatedContexts(streams.output, { before, removed: member.address, added: address });
+    return EXIT.ok;
   });
 }
 

@@ -11,17 +11,17 @@ import { type ClusterSession, withSession } from '../connect/session.ts';
 import { confirm, printDryRun, type Streams } from '../print/terminal.ts';
 import { checkAdd } from './checks.ts';
 import { printMember, promotionProgress } from './rows.ts';
+import { reportOutdatedContexts } from './outdated-contexts.ts';
 import { reportStaleConfigs } from './stale-configs.ts';
-import { fetchJoiningMember, type JoiningMember, type MemberArgs, requireSameCluster, storeOf } from './target.ts';
+import { fetchJoiningMember, type JoinArgs, type JoiningMember, requireSameCluster, storeOf } from './target.ts';
 import { parseTarget } from '../connect/connection.ts';
 
 /** The polling interval while a store restarts to rejoin. */
 const POLL_EVERY_MS = 250;
 
-interface ReplaceArgs extends MemberArgs {
+interface ReplaceArgs extends JoinArgs {
   /** The replacement machine. `undefined` if the same node rejoins with new data. */
   readonly by: { readonly name: string; readonly address: string } | undefined;
-  readonly waits: boolean;
   readonly isConfirmed: boolean;
 }
 
@@ -63,6 +63,8 @@ export function memberReplace(args: ReplaceArgs, streams: Streams): Promise<numb
     await printMember(session, streams, { args, kind: 'MemberReplaced', is: isNew });
     if (joining.address !== old.address)
       await reportStaleConfigs(args, streams, { address: old.address, members: [...members, joining] });
+    args.updateContext?.();
+    reportOutdatedContexts(streams.output, { before: members, removed: old.address, added: joining.address });
     return EXIT.ok;
   });
 }

@@ -5,6 +5,13 @@ import type { ClusterSession } from '../connect/session.ts';
 
 export type MemberArgs = ConnectionArgs & { readonly name: string; readonly isDryRun: boolean };
 
+/** The arguments of a command by which a store joins. */
+export interface JoinArgs extends MemberArgs {
+  readonly waits: boolean;
+  /** Runs after the change, and before outdated contexts are reported. */
+  readonly updateContext?: () => void;
+}
+
 /** A running store that is waiting to be added. */
 export interface JoiningMember {
   readonly clusterId: string;
