@@ -15,7 +15,7 @@ RUN node scripts/compile.ts && chmod 755 bin/seqsvr bin/seqctl
 RUN npm prune --omit=dev --no-audit --no-fund
 # Collect the files for the runtime image. The empty data folder is separate because it gets another owner.
 RUN mkdir -p /opt/seqsvr/dist /image/usr/local/bin /image/etc/seqsvr /data \
-  && cp -r package.json LICENSE bin node_modules /opt/seqsvr/ \
+  && cp -r --parents package.json LICENSE bin node_modules src/rpc/proto /opt/seqsvr/ \
   && cp -r dist/src dist/bundle /opt/seqsvr/dist/ \
   && ln -s /opt/seqsvr/bin/seqsvr /opt/seqsvr/bin/seqctl /image/usr/local/bin/
 COPY deploy/docker/healthcheck.mjs deploy/hand-over.mjs /opt/seqsvr/deploy/

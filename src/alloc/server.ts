@@ -16,6 +16,7 @@ import type { WatchCountersRequest } from '../rpc/gen/seqsvr/v1/seq.ts';
 import type { CallerEnd } from '../rpc/local-stream.ts';
 import type { CallTarget } from '../rpc/misdirected.ts';
 import { GrpcHealth } from '../rpc/server/health.ts';
+import { withReflection } from '../rpc/server/reflection.ts';
 import { type RpcServer, type ServeOptions, type ServerStats, sumServerStats } from '../rpc/server/server.ts';
 import { Handlers, type StartObstacle } from '../rpc/server/service.ts';
 import { grpcTransport, type Transport } from '../rpc/transport.ts';
@@ -163,7 +164,11 @@ export class AllocServer {
     // Listen BEFORE registering, so that a start that fails on a busy port does not supersede a running incarnation.
     const server = await listen(
       wire,
-      { address: options.listen, services: [...service.services(handlers), health.service(handlers)], clock },
+      {
+        address: options.listen,
+        services: withReflection([...service.services(handlers), health.service(handlers)]),
+        clock,
+      },
       () => closeAll(node, store, peers),
     );
     const address = options.advertise ?? server.address;

@@ -6,6 +6,7 @@ import { ActiveAlarms } from '../model/alarms.ts';
 import type { LeaseTerms } from '../model/lease.ts';
 import type { GetStatusResponse } from '../rpc/gen/seqsvr/v1/admin.ts';
 import { GrpcHealth } from '../rpc/server/health.ts';
+import { withReflection } from '../rpc/server/reflection.ts';
 import { type RpcServer, type ServerStats, sumServerStats } from '../rpc/server/server.ts';
 import { Handlers, type Service } from '../rpc/server/service.ts';
 import { grpcTransport, type Transport } from '../rpc/transport.ts';
@@ -194,7 +195,7 @@ export class StoreServer {
       health.service(handlers),
       ...(options.consoleService === undefined ? [] : [options.consoleService(handlers)]),
     ];
-    const server = await wire.serve({ address: options.listen, services, clock });
+    const server = await wire.serve({ address: options.listen, services: withReflection(services), clock });
     const peerServer = await peerWire
       .serve({
         address: options.peerListen,

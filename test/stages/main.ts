@@ -13,8 +13,8 @@ import { PLANS } from './table.ts';
 import { testFilesOf } from './test-files.ts';
 import { UsageError } from './usage.ts';
 
-// `.ci/install` puts Helm, kubectl, a control plane and actionlint there.
-const toolFolders = ['kubernetes-clients-1.34', 'kubernetes-1.34', 'actionlint'].map((name) =>
+// `.ci/install` puts Helm, kubectl, a control plane, actionlint and grpcurl there.
+const toolFolders = ['kubernetes-clients-1.34', 'kubernetes-1.34', 'actionlint', 'grpcurl'].map((name) =>
   join(projectRoot, 'node_modules', '.cache', name, 'bin'),
 );
 process.env['PATH'] = [...toolFolders, process.env['PATH']].join(delimiter);

@@ -66,6 +66,7 @@ const LIVE: Stage = {
     'live/check-guarantees': [0.7, 1],
     'live/health': [0.7, 1],
     'live/replaced-stores': [0.7, 0.8],
+    'live/tls-node': [0.5, 0.5],
     'live/histories': [0.5, 1],
     'recipes/inbox-sync': [0.6, 1.2],
     'live/identity': [0.5, 0.9],

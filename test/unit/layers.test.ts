@@ -28,6 +28,8 @@ const MAY_IMPORT: Readonly<Record<string, RegExp>> = {
 /** The only places that know a package. A package that is not here is not to be used. */
 const PACKAGE_LIVES_IN: Readonly<Record<string, RegExp>> = {
   '@grpc/grpc-js': /^rpc\//,
+  '@grpc/proto-loader': /^rpc\/server\/reflection\.ts$/,
+  '@grpc/reflection': /^rpc\/server\/reflection\.ts$/,
   '@bufbuild/protobuf': /^rpc\/(gen\/|codec\/seq-service)/,
   '@peculiar/x509': /^cli\/cert\/x509\.ts$/,
   'reflect-metadata': /^cli\/cert\/x509\.ts$/,

@@ -71,7 +71,7 @@ interface GuaranteesArgs extends ConnectionArgs {
   readonly strict: boolean;
 }
 
-/** Records a history, and ends as `seqctl verify` does with it. A run without a violation exits with 130 after Ctrl-C. */
+/** Records a history, and ends as `seqctl verify` does. A run without a violation exits with 130 after Ctrl-C. */
 async function checkGuarantees(args: GuaranteesArgs, streams: Streams): Promise<number> {
   const { history, output } = args;
   const { faults, isInterrupted } = await withSession(args, async (session) => {

@@ -25,6 +25,7 @@ import type { ExplainCounterResponse } from '../../rpc/gen/seqsvr/v1/inspect.ts'
 import { type GetRouteRequest, RouteServiceService } from '../../rpc/gen/seqsvr/v1/seq.ts';
 import { OPS_TIMEOUT_DEFAULT_MS, OPS_TIMEOUT_MAX_MS } from '../../rpc/limits.ts';
 import { GrpcHealth } from '../../rpc/server/health.ts';
+import { withReflection } from '../../rpc/server/reflection.ts';
 import type { RpcServer, ServerStats } from '../../rpc/server/server.ts';
 import { type CallContext, Handlers, type Service, type StartObstacle } from '../../rpc/server/service.ts';
 import type { Transport } from '../../rpc/transport.ts';
@@ -194,7 +195,7 @@ export class GrpcGateway implements Gateway {
       isGateway: () => localStore === undefined,
       explain: (asked: ExplainRequest, context: CallContext) => this.#explain(asked, context),
     };
-    return [
+    return withReflection([
       seqService(server, handlers),
       inspectService(inspected, handlers),
       { definition: RouteServiceService, implementation: { getRoute } },
@@ -202,7 +203,7 @@ export class GrpcGateway implements Gateway {
       ...(localStore === undefined
         ? []
         : [localStoreService(localStore, handlers), localService({ ...localStore, token: localToken }, handlers)]),
-    ];
+    ]);
   }
 
   /** It is never forwarded, because the owner would answer with the rights of the gateway's certificate. */

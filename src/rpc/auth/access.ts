@@ -33,7 +33,7 @@ const ALL_OPERATIONS: Rule = {
   ),
   isAudited: false,
 };
-const ROUTES: Rule = { roles: ROLES, isAudited: false };
+const ANY_ROLE: Rule = { roles: ROLES, isAudited: false };
 const ALLOCS_ONLY: Rule = { roles: ['alloc'], isAudited: false, isSelfOnly: true };
 const STORES_ONLY: Rule = { roles: ['store'], isAudited: false };
 const READ: Rule = { roles: ['admin', 'monitor'], isAudited: false };
@@ -50,6 +50,11 @@ const EXPORT: Rule = { roles: ['admin', 'store'], isAudited: true };
 const BACKUPS: Rule = { ...EXPORT, isAudited: false };
 const ANYONE: Rule = { roles: 'anyone', isAudited: false };
 
+/** Tools try the current version of server reflection first, and then the older one. */
+export const REFLECTION_METHODS = ['v1', 'v1alpha'].map(
+  (version) => `/grpc.reflection.${version}.ServerReflection/ServerReflectionInfo`,
+);
+
 /** The rule of every method, by gRPC path. A method that is not listed is denied to all callers. */
 export const ACCESS: ReadonlyMap<string, Rule> = new Map([
   ...Object.values(OPERATIONS).flatMap(({ roles, methods }) =>
@@ -58,7 +63,8 @@ export const ACCESS: ReadonlyMap<string, Rule> = new Map([
   ...rows('seqsvr.v1.SeqService', { roles: OPERATIONS.next.roles, isAudited: false }, ['NextMany', 'NextManyKeys']),
   ...rows('seqsvr.v1.SeqService', { roles: OPERATIONS.stable.roles, isAudited: false }, ['Watch']),
   ...rows('seqsvr.v1.SeqService', ALL_OPERATIONS, ['Exchange']),
-  ...rows('seqsvr.v1.RouteService', ROUTES, ['GetRoute']),
+  ...rows('seqsvr.v1.RouteService', ANY_ROLE, ['GetRoute']),
+  ...REFLECTION_METHODS.map((method): [string, Rule] => [method, ANY_ROLE]),
   ...rows('seqsvr.v1.StoreService', ALLOCS_ONLY, [
     'Register',
     'FindNamesake',

@@ -10,27 +10,27 @@ import {
   type Principal,
   principalOfAltNames,
   type Role,
+  REFLECTION_METHODS,
   ROLES,
   uriOf,
 } from '../../../../src/rpc/auth/access.ts';
 
 /** Who may do what, once more and by hand: a slip in the table under test must not be a slip here. */
 const MAY: Readonly<Record<Role, RegExp>> = {
-  client: /^(SeqService\/|InspectService\/Explain|RouteService\/|Health\/)/,
-  gateway: /^(SeqService\/|InspectService\/Explain|ConsoleService\/|RouteService\/|Health\/)/,
-  alloc:
-    /^(SeqService\/|InspectService\/Explain|ConsoleService\/|StoreService\/|HandoffService\/|RouteService\/|Health\/)/,
-  store: /^(PeerService\/|AdminService\/(GetStatus|TransferLeader|SaveSnapshot|\w+Backup)$|RouteService\/|Health\/)/,
-  admin: /^(SeqService\/|InspectService\/|RouteService\/|AdminService\/|PlacementService\/|LocalService\/|Health\/)/,
-  monitor:
-    /^(Inspect.*Explain|RouteService\/|AdminService\/(GetStatus|ListMembers)$|Placement.*\/(Get|List|Diff)|Health\/)/,
+  client: /^(SeqService\/|InspectService\/Explain)/,
+  gateway: /^(SeqService\/|InspectService\/Explain|ConsoleService\/)/,
+  alloc: /^(SeqService\/|InspectService\/Explain|ConsoleService\/|StoreService\/|HandoffService\/)/,
+  store: /^(PeerService\/|AdminService\/(GetStatus|TransferLeader|SaveSnapshot|\w+Backup)$)/,
+  admin: /^(SeqService\/|InspectService\/|AdminService\/|PlacementService\/|LocalService\/)/,
+  monitor: /^(Inspect.*Explain|AdminService\/(GetStatus|ListMembers)$|Placement.*\/(Get|List|Diff))/,
 };
+const ALL_MAY = /^(RouteService|ServerReflection|Health)\//;
 
 describe('access rules', () => {
   let methods: string[] = [];
 
   before(async () => {
-    methods = await methodsOfAllServices();
+    methods = [...(await methodsOfAllServices()), ...REFLECTION_METHODS];
   });
 
   it('has a rule for every generated gRPC method, and for no other method', () => {
@@ -42,7 +42,7 @@ describe('access rules', () => {
       const short = method.replace(/^\/.*\.(\w+\/\w+)$/, '$1');
       for (const role of ROLES) {
         expect(verdict(method, { name: 'x', role }), `${role} calls ${short}`).to.equal(
-          MAY[role].test(short) ? 'ok' : 'PERMISSION_DENIED',
+          ALL_MAY.test(short) || MAY[role].test(short) ? 'ok' : 'PERMISSION_DENIED',
         );
       }
     }
