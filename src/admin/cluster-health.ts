@@ -323,13 +323,14 @@ export function gatewayAlarmsOf(answers: readonly NodeAnswer[]): (Alarm & { read
   return [...byName].flatMap(([name, alarms]) => alarms.map((alarm) => ({ name, ...alarm })));
 }
 
-function redundancyOf({ members }: StoreStatus, nodes: readonly NodeView[]): ClusterReport['redundancy'] {
+function redundancyOf({ members, pause }: StoreStatus, nodes: readonly NodeView[]): ClusterReport['redundancy'] {
   const voters = members.filter(({ role }) => role === 'voter');
   const voting = nodes.filter(({ state, fault }) => ['leader', 'follower'].includes(state) && fault === undefined);
   const serving = nodes.filter(({ state, condition }) => state === 'serving' && condition === undefined);
   return {
     stores: Math.max(0, voting.length - Math.floor(voters.length / 2) - 1),
-    allocs: Math.max(0, serving.length - 1),
+    // A paused arbiter reassigns nothing.
+    allocs: pause === undefined ? Math.max(0, serving.length - 1) : 0,
   };
 }
 
@@ -391,7 +392,7 @@ function pauseText({ reason, since }: NonNullable<ClusterReport['pause']>): stri
 }
 
 /** A cluster that was bootstrapped with one store is as its operator wants it, and does not count. */
-function isLoneSurvivor(store: StoreStatus | undefined): boolean {
+export function isLoneSurvivor(store: StoreStatus | undefined): boolean {
   return store?.isRecovered === true && store.members.filter(({ role }) => role !== 'learner').length === 1;
 }
 

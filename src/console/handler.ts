@@ -3,8 +3,10 @@ import type { IncomingMessage } from 'node:http';
 import { isIP } from 'node:net';
 import { type ErrorCode, hasCode, SeqError, show } from '../base/errors.ts';
 import { allowHeader, methodOf, targetOf } from '../base/request-target.ts';
+import type { RoutingTable } from '../model/routing.ts';
 import { authorizeRead } from '../rpc/auth/access.ts';
 import type { AdminResponse, ConsolePort, Identify } from '../telemetry/admin-server.ts';
+import { lookUp } from './lookup.ts';
 import { pageFile } from './page-files.ts';
 
 export const CONSOLE_PATH = '/console/';
@@ -45,6 +47,8 @@ export type Act = (query: URLSearchParams) => Promise<object> | void;
 export interface ConsoleOptions {
   /** Returns what the page shows. Rejects with a SeqError if that is unknown. */
   readonly overview: () => Promise<object>;
+  /** Returns the current routing table. Rejects like `overview`. */
+  readonly table: () => Promise<RoutingTable>;
   /** The acts, by path below api/. Only a dev cluster has any. */
   readonly acts?: ReadonlyMap<string, Act>;
   /** The node's advertised host. Without TLS, a browser must use this name, localhost or an IP address. */
@@ -80,6 +84,8 @@ export class ConsoleHandler implements ConsolePort {
     else authorizeRead(CONSOLE_PATH, identify());
     const name = path.slice(API_PATH.length);
     if (name === 'overview') return wrongMethod(request, 'GET') ?? json(200, await this.#options.overview());
+    if (name === 'section')
+      return wrongMethod(request, 'GET') ?? json(200, lookUp(await this.#options.table(), new URLSearchParams(query)));
     const act = this.#options.acts?.get(name);
     if (act === undefined) return notFound(path);
     requireSameOrigin(request);

@@ -1,3 +1,4 @@
+import { assert } from '../base/assert.ts';
 import type { Clock } from '../base/clock.ts';
 import { formatAge } from '../base/duration.ts';
 import { inSlices, type Steps } from '../base/slices.ts';
@@ -12,6 +13,7 @@ import {
   gatewayAlarmsOf,
   type Health,
   type Inspection,
+  isLoneSurvivor,
   type NodeView,
   START_COMMAND,
   viewOf,
@@ -161,6 +163,13 @@ export class Monitor {
     return this.#pending;
   }
 
+  /** Returns the routing table of the current overview. Rejects with the error of the sample. */
+  async table(): Promise<RoutingTable> {
+    await this.overview();
+    assert(this.#last !== undefined, 'an overview leaves its sample behind');
+    return this.#last.sample.table;
+  }
+
   async #refresh(): Promise<Overview> {
     const sample = await this.#sample();
     const atMs = this.#clock.nowMs();
@@ -228,9 +237,7 @@ function* overviewOf(sample: Sample, moment: Moment): Steps<Overview> {
   const service = serviceCheck(ranges, store, moment);
   const quorum = quorumCheck(view, store);
   const redundancy = redundancyCheck(view, allocs);
-  // A cluster with one AllocSvr never had a spare one.
-  const hasLostAllocs =
-    isCluster && redundancy.verdict === 'warn' && allocs.filter(({ condition }) => condition !== 'removed').length > 1;
+  const hasLostAllocs = isCluster && redundancy.verdict === 'warn';
   yield;
   return {
     scope: isCluster ? 'cluster' : 'alloc',
@@ -450,8 +457,10 @@ function quorumCheck({ nodes }: ClusterReport, store: StoreStatus | undefined): 
   // A leader without a quorum steps down within a second. If it stays, the stores are only out of this node's reach.
   if (spareCount < 0)
     return { ...check, value: `only ${activeCount} of ${voters.length} stores respond here`, verdict: 'warn' };
-  if (voters.length === 1)
-    return { ...check, value: 'the only store must not fail', verdict: 'warn', runbook: 'SeqsvrLoneStore' };
+  if (voters.length === 1) {
+    const verdict = isLoneSurvivor(store) ? 'warn' : 'none';
+    return { ...check, value: 'the only store must not fail', verdict, runbook: 'SeqsvrLoneStore' };
+  }
   const value = spareCount === 0 ? 'no further store may fail' : `${spareCount} of ${activeCount} stores may fail`;
   return {
     ...check,
@@ -476,10 +485,15 @@ function withoutLeader(
   return { value: 'no leader responds here', verdict: 'warn' };
 }
 
-function redundancyCheck({ redundancy }: ClusterReport, allocs: readonly NodeRow[]): OverviewCheck {
+function redundancyCheck({ redundancy, pause }: ClusterReport, allocs: readonly NodeRow[]): OverviewCheck {
   const check = { title: 'Redundancy', details: [], runbook: 'SeqsvrAllocDown' };
   if (redundancy === undefined || allocs.some(({ isRenewing }) => isRenewing))
     return { ...check, value: 'unknown', verdict: 'none' };
+  // A cluster with one AllocSvr never had a spare one.
+  if (allocs.filter(({ condition }) => condition !== 'removed').length <= 1)
+    return { ...check, value: 'no spare AllocSvr', verdict: 'none' };
+  if (pause !== undefined)
+    return { ...check, value: 'no takeover while paused', verdict: 'warn', runbook: 'SeqsvrArbiterPaused' };
   const { allocs: spareCount } = redundancy;
   const isWhole =
     spareCount > 0 &&

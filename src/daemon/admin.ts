@@ -15,6 +15,7 @@ import { nodeQueries, type QueryNodes } from './console-samples.ts';
 import { configPage, type Pages } from './debug-pages.ts';
 import type { ProcessContext, Running } from './process.ts';
 import type { PortSecurity } from './security.ts';
+import { SeqError } from '../base/errors.ts';
 
 /** The metrics, readiness checks and debug pages of a node's admin port. */
 export interface Telemetry<Event, Node> {
@@ -68,9 +69,16 @@ export async function withAdmin(options: {
   };
   const nodes = nodeQueries(context.clock, options.wire);
   const { sample } = telemetry;
-  const monitor = sample && new Monitor(context.clock, () => sample(nodes.query));
+  const explain = (error: unknown): never => {
+    const message = context.whyNotStarted?.();
+    throw message !== undefined && SeqError.is(error, 'UNAVAILABLE') ? error.with({ message }) : error;
+  };
+  const monitor = sample && new Monitor(context.clock, () => sample(nodes.query).catch(explain));
   const hostName = splitAddress(config.advertise ?? config.listen ?? address).host;
-  const page = optional('console', monitor && new ConsoleHandler({ overview: () => monitor.overview(), hostName }));
+  const page = optional(
+    'console',
+    monitor && new ConsoleHandler({ overview: () => monitor.overview(), table: () => monitor.table(), hostName }),
+  );
   const { clock, fail: onBug } = context;
   const admin = await AdminServer.start({
     address,

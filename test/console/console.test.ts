@@ -25,6 +25,9 @@ import { skip } from '../harness/skip.ts';
 import { creating } from '../harness/fixtures/creating.ts';
 import '../harness/built-package.ts';
 import { temporaryFolder } from '../harness/temporary-folder.ts';
+import { runProgram } from '../harness/cluster/cluster.ts';
+import { PROGRAM } from '../harness/cluster/node-process.ts';
+import { freeServePort, SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.ts';
 
 const MARKUP = '<img src=x><b>bold</b>';
 const fail = (error: unknown): never => expect.fail(String(error));
@@ -106,7 +109,7 @@ describe('the console in a browser', function () {
       await page.getByRole('link', { name: 'store-3' }).click();
       await sees('#summary', 'Every uid is served · 1 of 3 stores may fail');
       await sees('#decisions', 'assign');
-      expect(await page.getByRole('button').count()).to.equal(0);
+      expect(await page.getByRole('button').allInnerTexts()).to.deep.equal(['Find owner']);
       expect((await fetch(`${page.url()}api/kill?node=alloc-1`, { method: 'POST' })).status).to.equal(404);
       expect(complaints).to.deep.equal([]);
     });
@@ -186,6 +189,45 @@ describe('the console in a browser', function () {
         expect(layouts, layouts.join('\n')).to.have.length(1);
       });
 
+    it('follows a takeover under a resting pointer, and for a uid and a key that were looked up', async () => {
+      await open(cluster.consoleUrl);
+      await sees('#health.ok', 'healthy');
+      const lookUp = async (kind: string, name: string): Promise<void> => {
+        await page.selectOption('#look-up select', kind);
+        await page.fill('#look-up input', name);
+        await page.keyboard.press('Enter');
+      };
+      await lookUp('uid', 'x');
+      await sees('#found .bad', "got 'x'");
+      await lookUp('key', MARKUP);
+      await sees('#found', new RegExp(`^key "${MARKUP}" is in section [\\d,]+: alloc-\\d$`));
+      await lookUp('uid', ' 0 ');
+      await sees('#found', /^uid 0 is in section 0: alloc-\d$/);
+      await page.hover('#uids', { position: { x: 0, y: 20 } });
+      const owner = await page.innerText('#found b');
+      await sees('#pointed', owner);
+      await cluster.seqctl('alloc', 'drain', owner, '--yes');
+      for (const label of ['#found', '#pointed']) await sees(label, new RegExp(`: (?!${owner})alloc-\\d$`));
+      await cluster.seqctl('alloc', 'resume', owner);
+    });
+
+    it('shows the whole legend, every button and a long error at 320 pixels', async () => {
+      await open(cluster.consoleUrl, { viewport: { width: 320, height: 640 } });
+      await sees('#health.ok', 'healthy');
+      await page.fill('#take input', 'x'.repeat(60));
+      await press('Next');
+      await sees('#taken .bad', 'uid');
+      const cut = await page.evaluate(`[...document.querySelectorAll('#legend li, main button, #taken .bad')]
+        .filter((part) => {
+          const own = part.getBoundingClientRect();
+          const box = part.closest('.scroll, #legend, #taken li, .card').getBoundingClientRect();
+          return own.left < box.left || own.right > box.right || own.top < box.top || own.bottom > box.bottom;
+        })
+        .map((part) => part.textContent)`);
+      expect(cut).to.deep.equal([]);
+      expect(await page.evaluate('document.documentElement.scrollWidth')).to.equal(320);
+    });
+
     it("names the manual's pages to which a runbook refers", async () => {
       await open(`${cluster.consoleUrl}#seqsvrstoredown`);
       await sees('#runbook p', 'a dead disk (docs/operations/recovery.md#a-dead-disk)');
@@ -199,6 +241,9 @@ describe('the console in a browser', function () {
       expect(await page.evaluate('document.documentElement.scrollWidth')).to.equal(360);
       await page.getByRole('link', { name: 'Runbook: Arbiter' }).press('Enter');
       await sees('#runbook code', 'arbiter resume');
+      await page.goBack();
+      await page.locator('#runbook').waitFor({ state: 'hidden' });
+      await sees('#checks li', /Redundancyno takeover while paused/);
       expect(complaints).to.deep.equal([]);
       const { out, talk } = await cluster.seqctl('top');
       expect(out + talk)
@@ -208,6 +253,22 @@ describe('the console in a browser', function () {
     });
   });
 
+  it('says that a single node has no cluster, and shows no runbook once it has one', async () => {
+    const port = await freeServePort();
+    const node = new ServedNode(['serve', '--data', temporaryFolder(), '--port', `${port}`], { staysEmpty: true });
+    try {
+      await node.logged('adminListening');
+      await open(`http://127.0.0.1:${port + SERVE_OFFSETS.admin}/`);
+      await sees('#health', 'no cluster');
+      await sees('#notice', 'seqctl cluster create');
+      await runProgram(PROGRAM, ['cluster', 'create', '--yes', '--endpoints', `127.0.0.1:${port}`]);
+      await sees('#health.ok', 'healthy');
+      expect(await page.getByRole('link', { name: 'Runbook' }).count()).to.equal(0);
+    } finally {
+      await node.stop('SIGKILL');
+    }
+  });
+
   it("renders 42,950 ranges and 300 AllocSvrs, and shows 'disconnected' when its node stops", async () => {
     const owners = Array.from({ length: 42_950 }, (_, section) => section % 300);
     let sample = sampleOf({ allocCount: 300, owners, status: { version: MARKUP } });
@@ -215,7 +276,7 @@ describe('the console in a browser', function () {
     const server = await AdminServer.startConsole({
       address: '127.0.0.1:0',
       clock,
-      console: new ConsoleHandler({ overview: () => monitor.overview() }),
+      console: new ConsoleHandler({ overview: () => monitor.overview(), table: () => monitor.table() }),
       onBug: fail,
     });
     try {
@@ -238,7 +299,7 @@ describe('the console in a browser', function () {
     let plainHeldCount = 1;
     const sample = () => sampleOf({ allocCount: 1, owners: [0], vitals: { stableLagMs: 0, plainHeldCount } });
     const monitor = new Monitor(clock, async () => sample());
-    const handler = new ConsoleHandler({ overview: () => monitor.overview() });
+    const handler = new ConsoleHandler({ overview: () => monitor.overview(), table: () => monitor.table() });
     const server = await AdminServer.startConsole({ address: '127.0.0.1:0', clock, console: handler, onBug: fail });
     try {
       await open(`http://${server.address}/`);

@@ -94,7 +94,7 @@ export async function openPlayground({
   const server = await AdminServer.startConsole({
     address: `127.0.0.1:${port}`,
     clock,
-    console: new ConsoleHandler({ overview, acts }),
+    console: new ConsoleHandler({ overview, table: () => monitor.table(), acts }),
     onBug,
   });
   return {

@@ -133,12 +133,23 @@ function roundUp(value) {
 export class OwnershipMap {
   #overview;
   #row;
+  /** Where the pointer rests on the uids, in [0, 1]. */
+  #position;
+  /** The counter that the user looked up and its section, or a `message` instead. */
+  #found;
 
   constructor() {
-    find('#uids').addEventListener('pointermove', ({ offsetX, target }) =>
-      render('#pointed', this.#describe(offsetX / target.clientWidth)),
-    );
-    find('#uids').addEventListener('pointerleave', () => render('#pointed'));
+    const point = (position) => {
+      this.#position = position;
+      this.#showOwners();
+    };
+    find('#uids').addEventListener('pointermove', ({ offsetX, target }) => point(offsetX / target.clientWidth));
+    find('#uids').addEventListener('pointerleave', () => point(undefined));
+  }
+
+  showFound(found) {
+    this.#found = found;
+    this.#showOwners();
   }
 
   show(overview) {
@@ -153,6 +164,7 @@ export class OwnershipMap {
     paintStrip(find('#keys'), keyRanges);
     for (const part of document.querySelectorAll('.keys')) part.hidden = keyRanges.length === 0;
     this.#scroll(overview);
+    this.#showOwners();
   }
 
   #scroll({ atUnixMs, uidRanges }) {
@@ -173,17 +185,35 @@ export class OwnershipMap {
     }
   }
 
-  #describe(position) {
-    const { uidRanges } = this.#overview;
-    const section = position * sectionCountOf(uidRanges);
-    let first = 0;
-    for (const { sectionCount, alloc } of uidRanges) {
-      if (first + sectionCount > section)
-        return `sections ${numberText(first)} to ${numberText(first + sectionCount - 1)}: ${alloc || 'no owner'}`;
-      first += sectionCount;
-    }
-    return '';
+  #showOwners() {
+    const { uidRanges, keyRanges } = this.#overview;
+    const pointed = rangeAt(uidRanges, this.#position * sectionCountOf(uidRanges));
+    const sectionsText = ({ first, sectionCount }) => `${numberText(first)} to ${numberText(first + sectionCount - 1)}`;
+    render('#pointed', pointed && `sections ${sectionsText(pointed)}: ${ownerText(pointed)}`);
+    const { counter, section, message } = this.#found ?? {};
+    const found = rangeAt([...uidRanges, ...keyRanges], section);
+    render(
+      '#found',
+      found && [`${counter} is in section ${numberText(section)}: `, element('b', {}, ownerText(found))],
+      message && element('span', { class: 'bad' }, message),
+    );
   }
+}
+
+/** Returns the range that holds a section, with the number of its `first` one. */
+function rangeAt(ranges, section) {
+  let first = 0;
+  for (const range of ranges) {
+    if (first + range.sectionCount > section) return { ...range, first };
+    first += range.sectionCount;
+  }
+  return undefined;
+}
+
+function ownerText({ alloc, isServed, isUnknown }) {
+  if (alloc === '') return 'no owner';
+  if (isServed) return alloc;
+  return `${alloc}, which does not ${isUnknown ? 'respond here' : 'serve'}`;
 }
 
 function legendOf({ allocs, unservedShare, unknownShare }) {

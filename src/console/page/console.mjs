@@ -18,10 +18,13 @@ const tiles = [
   new Tile('stableLagMs', { unit: 'ms', isState: true }),
   new Tile('plainHeldCount', { unit: 'counters', singular: 'counter', isCount: true, isState: true }),
 ];
-const drawings = [...tiles, new OwnershipMap()];
+const map = new OwnershipMap();
+const drawings = [...tiles, map];
 let overview;
 /** Counts the calls for a number, so that a slow answer cannot replace that of a later call. */
 let takeCount = 0;
+/** Counts the lookups for the same reason. */
+let lookUpCount = 0;
 
 onSubmit('#sign-in', ({ token }) => {
   // A cookie would also be sent to every other port of this host.
@@ -31,6 +34,7 @@ onSubmit('#sign-in', ({ token }) => {
   void poll();
 });
 onSubmit('#take', (fields) => void takeNumber(fields));
+onSubmit('#look-up', (fields) => void lookUp(fields));
 find('#filter').addEventListener('input', () => showAllocs(overview));
 find('main').addEventListener('click', ({ target }) => {
   if (target.dataset.act !== undefined && target.ariaDisabled !== 'true')
@@ -92,7 +96,8 @@ function askForToken({ status, message }) {
 }
 
 function showOutage({ status, message }) {
-  showStale(status === undefined ? 'disconnected' : 'unknown', `No data from ${location.host}: ${message}. Retrying.`);
+  const answer = message.startsWith('there is no cluster') ? 'no cluster' : 'unknown';
+  showStale(status === undefined ? 'disconnected' : answer, `No data from ${location.host}: ${message}. Retrying.`);
 }
 
 /** Losing this node says nothing about the cluster, so the notice links to the other stores. */
@@ -126,6 +131,13 @@ async function takeNumber({ kind, name }) {
   }
 }
 
+async function lookUp({ kind, name }) {
+  const count = ++lookUpCount;
+  const query = new URLSearchParams({ [kind]: kind === 'uid' ? name.trim() : name });
+  const found = await call('GET', `section?${query}`).catch(({ message }) => ({ message }));
+  if (count === lookUpCount) map.showFound(found);
+}
+
 function showRefusal({ message }) {
   showResult(element('span', { class: 'bad small' }, message));
 }
@@ -135,7 +147,10 @@ function showResult(...parts) {
 }
 
 function openRunbook() {
-  if (location.hash === '') return;
+  if (location.hash === '') {
+    find('#runbook').close();
+    return;
+  }
   fetch('runbooks.txt')
     .then(async (response) => showRunbook(await response.text(), location.hash))
     .catch(showOutage);

@@ -2,10 +2,12 @@ import type { IncomingMessage } from 'node:http';
 import { expect } from 'chai';
 import { Canceller } from '../../../src/base/cancellation.ts';
 import { ConsoleHandler } from '../../../src/console/handler.ts';
+import { makeKeySlots } from '../../../src/model/keys.ts';
 import { ROLES } from '../../../src/rpc/auth/access.ts';
 import type { Identify } from '../../../src/telemetry/admin-server.ts';
 import { DebugHandler } from '../../../src/telemetry/debug-handler.ts';
 import { debugParts } from '../telemetry/debug-fixture.ts';
+import { sampleOf } from '../../harness/fixtures/console.ts';
 
 function requestOf(line: string, headers: object = {}): IncomingMessage {
   const [method, url] = line.split(' ');
@@ -15,7 +17,13 @@ function requestOf(line: string, headers: object = {}): IncomingMessage {
 describe('ConsoleHandler', () => {
   const killed: unknown[] = [];
   const acts = new Map([['kill', (query: URLSearchParams) => void killed.push(query.get('node'))]]);
-  const handler = new ConsoleHandler({ overview: async () => ({}), acts, hostName: 's1.test' });
+  const table = { ...sampleOf().table, keySlots: makeKeySlots(1_024, new Uint8Array(16)) };
+  const handler = new ConsoleHandler({
+    overview: async () => ({}),
+    table: async () => table,
+    acts,
+    hostName: 's1.test',
+  });
   const statusOf = async (line: string, headers?: object, identify?: Identify): Promise<number> =>
     (await handler.answer(requestOf(line, headers), identify)).status;
 
@@ -26,6 +34,16 @@ describe('ConsoleHandler', () => {
       );
     }
     expect(await statusOf('GET /console/api/overview', {}, () => undefined)).to.equal(401);
+  });
+
+  it('finds the section of a uid or key for those who may read the overview', async () => {
+    const find = async (query: string) =>
+      JSON.parse(String((await handler.answer(requestOf(`GET /console/api/section?${query}`), undefined)).body));
+    expect(await find('uid=4294967295')).to.deep.equal({ counter: 'uid 4294967295', section: 42_949 });
+    expect((await find('key=orders')).section).to.be.at.least(42_950);
+    for (const query of ['uid=4294967296', 'uid=x', 'key=', ''])
+      expect(await find(query), query).to.include({ code: 'INVALID_ARGUMENT' });
+    expect(await statusOf('GET /console/api/section?uid=1', {}, () => ({ role: 'client', name: 'x' }))).to.equal(403);
   });
 
   it('serves the page without authentication, with a strict Content-Security-Policy', async () => {

@@ -46,6 +46,8 @@ describe('the console overview', () => {
     ['Redundancy', 'no spare AllocSvr', 'warn', { silent: ['a1'] }],
     ['Redundancy', '1 AllocSvr may fail', 'warn', { allocCount: 3, silent: ['a3'] }],
     ['Redundancy', 'unknown', 'none', { silent: ['a1'], heardMsAgo: 300n }],
+    ['Redundancy', 'no spare AllocSvr', 'none', { allocCount: 1, owners: [0] }],
+    ['Redundancy', 'no takeover while paused', 'warn', { store: { pause: { reason: 'ada', sinceUnixMs: 0n } } }],
     ['Readers', 'unknown', 'none', { alloc: { isServing: false } }],
     ['Last backup', 'unknown', 'none', { silent: ['s3'] }],
     ['Alarms', 'none on the nodes that respond', 'none', { silent: ['s3'] }],
