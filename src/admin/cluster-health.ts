@@ -1,7 +1,6 @@
 import { type Clock, isoTime } from '../base/clock.ts';
 import { type ConnectionFault, type ErrorCode, optional, SeqError } from '../base/errors.ts';
 import { bareHostOf } from '../model/address.ts';
-import { waitingJumpText } from '../model/jump.ts';
 import type { RoutingTable } from '../model/routing.ts';
 import { type StoreFault, storeFaultOf } from '../model/store-health.ts';
 import type { ChannelPool } from '../rpc/client/channel-pool.ts';
@@ -188,7 +187,6 @@ export function viewOf({ table, answers, split }: Inspection): ClusterReport {
     ...(split === undefined ? [] : [split.problem]),
     ...deleted.map((name) => `files in the data directory of ${name} were deleted: its next restart loses its data`),
     ...(leader === undefined ? ['no store leads: maxSeq cannot be raised and leases cannot be renewed'] : []),
-    ...(leader?.waitingJump === undefined ? [] : [waitingJumpText(leader.waitingJump)]),
     ...(known !== undefined && known.unassignedCount > 0
       ? [`${known.unassignedCount} of ${known.sectionCount} sections have no owner`]
       : []),
@@ -439,8 +437,6 @@ function stepToServe(
           why: `to start ${store.name} on its machine (if most stores lost their data: 'seqctl snapshot restore')`,
         };
   }
-  if (leader.waitingJump !== undefined)
-    return { command: 'seqctl cluster jump', why: "once you have checked the clock of the leader's machine" };
   if (leader.pause !== undefined)
     return { command: 'seqctl arbiter resume', why: 'once the reason for the pause is over' };
   if (

@@ -1,7 +1,6 @@
 import { DrainDeadline } from '../alloc/drain-deadline.ts';
 import { type Clock, every, sleep } from '../base/clock.ts';
 import { refusalOf, SeqError } from '../base/errors.ts';
-import { waitingJumpText } from '../model/jump.ts';
 import { NO_CLUSTER } from '../model/no-cluster.ts';
 import type { StoreNode } from '../store/node.ts';
 import type { AllocContext } from './alloc.ts';
@@ -90,11 +89,7 @@ export async function serveCombined(roles: CombinedRoles, context: ProcessContex
     onDrained: () => void stopStore().catch(fail),
     requireMember: async () => own && requireMember(own.node, { clock, endMs: peerWaitEndMs }),
   };
-  const obstacle = (): string | undefined => {
-    if (isAllocStarting && own?.node.awaitsCreation) return NO_CLUSTER;
-    const jump = own?.node.age.waitingJump;
-    return jump === undefined ? whyNotStarted : waitingJumpText(jump);
-  };
+  const obstacle = (): string | undefined => (isAllocStarting && own?.node.awaitsCreation ? NO_CLUSTER : whyNotStarted);
   const alloc = roles.alloc({ ...context, besideStore, whyNotStarted: obstacle });
   const ready = alloc.then(({ address }) => {
     startingAlloc = undefined;

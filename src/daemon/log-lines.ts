@@ -339,10 +339,6 @@ export const STORE_EVENT_DOCS: DocsOf<StoreEvent> = {
     when: 'The leader added `bump` to every counter, because its data may be an old copy.',
     fields: ['age', 'jumpRate', 'bump'],
   },
-  jumpWaiting: {
-    when: 'The leader does not serve, because its jump would take counters past 2^31.',
-    fields: ['age', 'jumpRate', 'bump', 'advice'],
-  },
   dataAgeDoubted: { when: "By the leader's clock, its data is from the future, or over a year old.", fields: ['why'] },
   fileNotUpdated: {
     when: 'A file that only helps could not be saved or removed. The store serves on.',

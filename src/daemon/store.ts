@@ -45,7 +45,6 @@ export const STORE_LEVELS = {
   settingIgnored: 'warn',
   fileNotUpdated: 'warn',
   countersJumped: 'warn',
-  jumpWaiting: 'error',
   dataAgeDoubted: 'warn',
 } as const satisfies { readonly [Type in StoreEvent['type']]?: LogLevel };
 

@@ -1,12 +1,12 @@
 import type { Clock, Instant } from '../base/clock.ts';
 import { formatAge } from '../base/duration.ts';
-import { invalid, refusalOf, SeqError } from '../base/errors.ts';
+import { refusalOf } from '../base/errors.ts';
 import type { Observer } from '../base/observer.ts';
-import { JUMP_ADVICE } from '../model/jump.ts';
+import { ESTIMATED_RATE_MAX } from '../model/jump.ts';
 import type { Term } from '../raft/types.ts';
 import type { StoreEvent } from './events.ts';
 import type { Command } from './state/command.ts';
-import { AGE_MAX_MS, type DataAge, jumpFor, jumpRateOf, passesInt32, YOUNG_MAX_MS } from './state/data-age.ts';
+import { AGE_MAX_MS, type DataAge, jumpFor, jumpRateOf, YOUNG_MAX_MS } from './state/data-age.ts';
 import { clusterOf, type StoreState } from './state/state.ts';
 
 /** How often a serving leader commits its wall time. With two minutes of downtime, the data is still young. */
@@ -18,22 +18,12 @@ const CONFIRM_EVERY_MS = 5_000;
 /** A candidate already counts as one that would jump if its data turns old within this time. */
 const ELECTION_MAX_MS = 20_000;
 
-/** A jump that a new leader must commit before it serves. */
-export interface DueJump {
-  readonly ageMs: number;
-  /** Numbers for each second of age. */
-  readonly rate: number;
-  readonly bump: bigint;
-}
-
 /** What the AgeGuard needs from its node. */
 export interface AgePort {
   state(): StoreState;
   term(): Term;
   /** Whether this node leads and serves. */
   isLeading(): boolean;
-  /** Throws NOT_LEADER with a redirect unless this node leads and serves. */
-  requireLeading(): void;
   /** Whether a quorum confirms a leader, and this store applies in time all that was committed before the call. */
   isCaughtUp(): Promise<boolean>;
   propose(command: Command): Promise<unknown>;
@@ -62,16 +52,10 @@ export class AgeGuard {
   #isProposing = false;
   /** When the leases of earlier leaders are over, once this leader has found its data old. */
   #leasesEndMs: number | undefined;
-  #waiting: DueJump | undefined;
 
   constructor(options: AgeGuardOptions) {
     this.#options = options;
     this.#port = options.port;
-  }
-
-  /** The jump for which this leader waits for an administrator. */
-  get waitingJump(): DueJump | undefined {
-    return this.#waiting;
   }
 
   /**
@@ -86,28 +70,18 @@ export class AgeGuard {
   /** Takes the next step of a new leader, which must not serve until this returns true. */
   mayServe(): boolean {
     if (this.#isProposing) return false;
-    const jump = this.#dueJump();
-    if (jump === undefined) {
-      this.#waiting = undefined;
+    const atMs = Math.round(this.#options.clock.wallMs());
+    const age = this.#ageIfOld(atMs);
+    if (age === undefined) {
       this.#doubtFutureTime();
       return true;
     }
-    if (!this.#areLeasesOver()) return false;
-    const state = this.#port.state();
-    if (state.age?.mayPassInt32 === true || !passesInt32(state, jump.bump)) {
-      this.#jump(jump, { mayPassInt32: false }).catch(refusalOf);
-      return false;
-    }
-    const { ageMs, rate: jumpRate, bump } = jump;
-    if (this.#waiting === undefined)
-      this.#options.observe({ type: 'jumpWaiting', age: formatAge(ageMs), jumpRate, bump, advice: JUMP_ADVICE });
-    this.#waiting = jump;
+    if (this.#areLeasesOver()) this.#jump(age, atMs).catch(refusalOf);
     return false;
   }
 
   /** Call when this node stops leading. */
   stepDown(): void {
-    this.#waiting = undefined;
     this.#leasesEndMs = undefined;
   }
 
@@ -124,38 +98,11 @@ export class AgeGuard {
     if (isServed && this.#sinceInServiceMs() >= CONFIRM_EVERY_MS) void this.#confirmInService();
   }
 
-  /**
-   * Commits the waiting jump, or one of `by` instead, and resolves with its size. Without `by`, later jumps may pass
-   * 2^31 too, and no jump needs to be waiting. Throws NOT_LEADER, or INVALID_ARGUMENT if there is nothing to change.
-   */
-  async agree({ by, reason }: { readonly by: bigint | undefined; readonly reason: string }): Promise<bigint> {
-    if (this.#isProposing) throw new SeqError('UNAVAILABLE', 'the leader is committing its time', { definite: true });
-    const waiting = this.#waiting && this.#dueJump();
-    if (waiting === undefined) {
-      this.#port.requireLeading();
-      if (by !== undefined) throw invalid(`no jump is waiting, so none can be changed to ${by}`);
-      const { age, level } = this.#port.state();
-      if (age === undefined) throw invalid(`counters jump only from cluster level 4 on, and it is ${level}`);
-    }
-    const jump = waiting ?? { ageMs: 0, rate: 0, bump: 0n };
-    const bump = by ?? jump.bump;
-    await this.#jump({ ...jump, bump }, { mayPassInt32: by === undefined, reason });
-    return bump;
-  }
-
   #ageIfOld(wallMs: number): DataAge | undefined {
     const { age } = this.#port.state();
     if (age === undefined || this.#options.jumpRate === 0 || wallMs - age.servedAtMs <= YOUNG_MAX_MS) return undefined;
     // Otherwise one wrong clock would make an ordinary election an outage.
     return this.#sinceInServiceMs() <= IN_SERVICE_MAX_MS ? undefined : age;
-  }
-
-  #dueJump(): DueJump | undefined {
-    const wallMs = this.#options.clock.wallMs();
-    const age = this.#ageIfOld(wallMs);
-    if (age === undefined) return undefined;
-    const [ageMs, rate] = [wallMs - age.servedAtMs, jumpRateOf(this.#port.state(), age, this.#options.jumpRate)];
-    return { ageMs, rate, bump: jumpFor({ ageMs, rate }) };
   }
 
   /** The jump retires all owners, and with a wrong clock they may still hold leases. */
@@ -167,17 +114,16 @@ export class AgeGuard {
     return clock.nowMs() >= this.#leasesEndMs;
   }
 
-  async #jump(
-    { ageMs, rate: jumpRate, bump }: DueJump,
-    { mayPassInt32, reason }: { readonly mayPassInt32: boolean; readonly reason?: string },
-  ): Promise<void> {
-    const { clock, observe } = this.#options;
-    const [age, atMs] = [formatAge(ageMs), Math.round(clock.wallMs())];
+  async #jump(dataAge: DataAge, atMs: number): Promise<void> {
+    const { observe } = this.#options;
+    const ageMs = atMs - dataAge.servedAtMs;
+    const jumpRate = Math.min(ESTIMATED_RATE_MAX, jumpRateOf(this.#port.state(), dataAge, this.#options.jumpRate));
+    const [age, bump] = [formatAge(ageMs), jumpFor({ ageMs, rate: jumpRate })];
     if (ageMs > AGE_MAX_MS)
       observe({ type: 'dataAgeDoubted', why: `the data is ${age} old, of which only a year counts; check the clock` });
-    const what = ageMs === 0 ? 'jumps may pass 2^31' : `the data was ${age} old, lifted by ${bump}`;
-    await this.#propose({ type: 'jump', bump, mayPassInt32, atMs, reason: reason ? `${what}; ${reason}` : what });
-    if (bump > 0n) observe({ type: 'countersJumped', age, jumpRate, bump });
+    const reason = `the data was ${age} old, lifted by ${bump}`;
+    await this.#propose({ type: 'jump', bump, mayPassInt32: false, atMs, reason });
+    observe({ type: 'countersJumped', age, jumpRate, bump });
     this.#port.wake();
   }
 

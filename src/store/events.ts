@@ -79,14 +79,6 @@ export type StoreEvent =
   | { readonly type: 'levelRaised'; readonly level: number; readonly reason: string }
   /** This leader has added `bump` to every ceiling, because its data was `age` old. */
   | { readonly type: 'countersJumped'; readonly age: string; readonly jumpRate: number; readonly bump: bigint }
-  /** This leader does not serve, because its jump would take a ceiling past 2^31. */
-  | {
-      readonly type: 'jumpWaiting';
-      readonly age: string;
-      readonly jumpRate: number;
-      readonly bump: bigint;
-      readonly advice: string;
-    }
   | { readonly type: 'dataAgeDoubted'; readonly why: string }
   | { readonly type: 'fileNotUpdated'; readonly why: string }
   /** An operator held or released the cluster level. */

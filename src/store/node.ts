@@ -6,7 +6,6 @@ import { inSlices, type Steps } from '../base/slices.ts';
 import type { UnderWay } from '../base/under-way.ts';
 import { NEWEST_LEVEL } from '../model/cluster-level.ts';
 import { sectionCountOf } from '../model/geometry.ts';
-import { waitingJumpText } from '../model/jump.ts';
 import type { LeaseTerms } from '../model/lease.ts';
 import { NO_CLUSTER } from '../model/no-cluster.ts';
 import { isSame, showVersion, type Version } from '../model/version.ts';
@@ -113,8 +112,8 @@ export class StoreNode {
   readonly transport: PeerTransport;
   readonly members: MembershipAdmin;
   readonly level: LevelKeeper;
-  readonly age: AgeGuard;
   readonly #options: StoreNodeOptions;
+  readonly #age: AgeGuard;
   readonly #replica: Replica;
   readonly #driver: RaftDriver<ApplyResult>;
   readonly #proposals = new SharedProposals((data) => this.#driver.propose(data));
@@ -143,9 +142,9 @@ export class StoreNode {
     this.#replica = new Replica(opened.state, (applied) => this.#onApplied(applied));
     if (this.state.cluster !== undefined) checkMembers(this.state, opened.confState);
     this.transport = this.#makeTransport();
-    this.age = this.#makeAgeGuard();
+    this.#age = this.#makeAgeGuard();
     this.#driver = new RaftDriver<ApplyResult>({
-      raft: { id: identity.nodeId, ...ticksOf(options), ...RAFT_LIMITS, random, leastTerm: () => this.age.leastTerm() },
+      raft: { id: identity.nodeId, ...ticksOf(options), ...RAFT_LIMITS, random, leastTerm: () => this.#age.leastTerm() },
       tickMs: tickMsOf(options),
       hardState: opened.hardState,
       appliedIndex: opened.appliedIndex,
@@ -196,7 +195,7 @@ export class StoreNode {
     this.#cancelMemberCheck = every(this.#options.clock, MEMBER_CHECK_EVERY_MS, () => {
       this.#beginServing();
       this.#reconcileMembers();
-      this.age.reconcile();
+      this.#age.reconcile();
       this.transport.queryMembers();
       this.#sendCheckpoint();
       this.#reconcileLevel();
@@ -396,7 +395,6 @@ export class StoreNode {
       state: () => this.state,
       term: () => this.raft.term,
       isLeading: () => this.isLeading,
-      requireLeading: () => this.requireLeading(),
       isCaughtUp: () => this.isCaughtUp(),
       propose: (command: Command) => this.propose(command),
       wake: () => this.#beginServing(),
@@ -506,9 +504,7 @@ export class StoreNode {
     const { leaderId } = this.#driver.core;
     const known = this.state.members.length > 0 ? this.state.members : this.#options.members;
     const leader = leaderId === this.identity.nodeId ? undefined : known.find(({ id }) => id === leaderId);
-    const { waitingJump } = this.age;
-    const withoutLeader = waitingJump === undefined ? 'no leader is known' : waitingJumpText(waitingJump);
-    const message = leader === undefined ? withoutLeader : `${this.#options.name} does not lead, ${leader.name} does`;
+    const message = leader === undefined ? 'no leader is known' : `${this.#options.name} does not lead, ${leader.name} does`;
     return new SeqError(
       'NOT_LEADER',
       this.awaitsCreation ? NO_CLUSTER : message,
@@ -522,9 +518,9 @@ export class StoreNode {
       this.#beginServing();
       this.#reconcileMembers();
     } else if (event.type === 'roleChanged' && event.role !== 'leader') {
-      this.age.stepDown();
+      this.#age.stepDown();
       for (const listener of this.#listeners) listener.onFollow();
-      this.#options.clock.defer(() => this.age.reconcile());
+      this.#options.clock.defer(() => this.#age.reconcile());
     } else if (event.type === 'written' && this.#isRefreshDue) {
       this.#membersChanged();
     }
@@ -554,7 +550,7 @@ export class StoreNode {
     }
     if (command.type === 'init' || command.type === 'raiseLevel') this.#beginServing();
     // A store may be elected at any moment, so it confirms at once that it is in service.
-    if (command.type === 'recordTime' || command.type === 'jump') this.#options.clock.defer(() => this.age.reconcile());
+    if (command.type === 'recordTime' || command.type === 'jump') this.#options.clock.defer(() => this.#age.reconcile());
     if (command.type !== 'raise' && command.type !== 'recordTime' && result.type !== 'refused') this.#versionChanged();
   }
 
@@ -572,9 +568,9 @@ export class StoreNode {
     if (!this.#driver.isReadyLeader || this.isLeading || this.state.cluster === undefined) return;
     const migration = this.level.migration(this.#options.soleServedAtMs);
     if (migration !== undefined) return void this.propose(migration).catch(refusalOf);
-    if (!this.age.mayServe()) return;
+    if (!this.#age.mayServe()) return;
     this.#servingTerm = this.raft.term;
-    this.age.reconcile();
+    this.#age.reconcile();
     this.#bootstrapper.proposeFirstPolicy();
     for (const listener of this.#listeners) listener.onLead();
   }

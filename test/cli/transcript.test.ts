@@ -95,7 +95,6 @@ const STEPS: readonly Step[] = [
   { line: 'cluster info', kind: 'ClusterInfo' },
   { line: 'cluster version', kind: 'ClusterVersion' },
   { line: 'cluster create', kind: 'ClusterCreation' },
-  { line: 'cluster jump --yes', kind: 'ClusterJump' },
   { line: 'cluster level', kind: 'ClusterLevel' },
   { line: 'cluster level hold --reason night', kind: 'ClusterLevel' },
   { line: 'cluster level release', kind: 'ClusterLevel' },

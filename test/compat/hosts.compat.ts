@@ -2,7 +2,8 @@ import { cpSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { PROGRAM } from '../harness/cluster/node-process.ts';
-import { SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.ts';
+import { SERVE_OFFSETS, ServedNode, type ServedOptions } from '../harness/cluster/served-node.ts';
+import { withDateShift } from '../harness/date-shift.ts';
 import { expectSeq } from '../harness/expect-seq.ts';
 import { RespClient } from '../harness/interfaces/resp.ts';
 import { freeBasePort } from '../harness/ports.ts';
@@ -103,6 +104,23 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
       expect(Number(await increment())).to.be.within(86_000_000, 87_000_000);
     });
 
+    it('serves after the upgrade of machines that wait for an administrator to agree to a jump', async () => {
+      await init(released, `--hosts ${MACHINES.map(addressOf).join()}`);
+      await Promise.all(MACHINES.map((machine) => startBundle(machine, released.main)));
+      await expectNext();
+      await Promise.all(MACHINES.map(stop));
+      const nextMonth = withDateShift(30 * 86_400_000);
+      const launchAll = async (program: string): Promise<void> => {
+        for (const machine of MACHINES) await launch(machine, installBundle(machine), { program, env: nextMonth });
+      };
+      await launchAll(released.main);
+      await eventually('the leader waits', () =>
+        expect([...running.values()].some(({ stderr }) => stderr.includes('"jumpWaiting"'))).to.equal(true),
+      );
+      await launchAll(PROGRAM);
+      expect(Number(await next())).to.be.above(2 ** 31);
+    });
+
     it('rolls a serve directory back without a gap if its level is held', async () => {
       await serve(released.main);
       await seqctl(released.main, `cluster level hold --endpoints ${addressOf(1)}`);
@@ -171,8 +189,12 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
     return restart(1, program, ['serve', '--data', pathOn(1, 'data'), '--port', String(port)]);
   }
 
-  /** Installs the bundle at the machine's first start, and changes nothing in it but the absolute paths. */
   function startBundle(machine: number, program: string): Promise<void> {
+    return restart(machine, program, installBundle(machine));
+  }
+
+  /** Installs the bundle unless the machine has it, with other absolute paths. Returns the arguments of its unit. */
+  function installBundle(machine: number): string[] {
     const bundle = join(folder, 'nodes/hosts', `127.0.0.${machine}`);
     const relocate = (text: string): string =>
       text.replaceAll('/etc/seqsvr', pathOn(machine, 'etc')).replaceAll('/var/lib/seqsvr', pathOn(machine, 'data'));
@@ -180,14 +202,20 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
     for (const file of ['etc/store.yaml', 'etc/alloc.yaml'].map((name) => pathOn(machine, name)))
       writeFileSync(file, relocate(readFileSync(file, 'utf8')));
     const unit = readFileSync(join(bundle, 'units/seqsvr.service'), 'utf8').replaceAll('\\\n', '');
-    return restart(machine, program, /^ExecStart=.*main\.js (.+)/m.exec(unit)![1]!.split(/ +/).map(relocate));
+    return /^ExecStart=.*main\.js (.+)/m.exec(unit)![1]!.split(/ +/).map(relocate);
   }
 
   async function restart(machine: number, program: string, args: readonly string[]): Promise<void> {
+    await (await launch(machine, args, { program })).logged('processReady');
+  }
+
+  /** Replaces the machine's process, and resolves once its store listens. */
+  async function launch(machine: number, args: readonly string[], options: ServedOptions): Promise<ServedNode> {
     await stop(machine);
-    const node = new ServedNode(args, { program });
+    const node = new ServedNode(args, options);
     running.set(machine, node);
-    await node.logged('processReady');
+    await node.logged('started');
+    return node;
   }
 
   async function stop(machine: number): Promise<void> {

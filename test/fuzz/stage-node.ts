@@ -1,7 +1,6 @@
 import type { Clock } from '../../src/base/clock.ts';
 import { NEWEST_LEVEL } from '../../src/model/cluster-level.ts';
 import type { Applied } from '../../src/raft/driver/driver.ts';
-import { AgeGuard } from '../../src/store/age-guard.ts';
 import { LevelKeeper, NO_LEVEL_NOTES } from '../../src/store/cluster-level.ts';
 import { ageOriginOf } from '../../src/store/snapshot/restart-state.ts';
 import { encodeCommand } from '../../src/store/state/command-codec.ts';
@@ -27,7 +26,6 @@ export class StageNode {
   readonly random = new SeededRandom(1);
   readonly isRemoved = false;
   readonly level: LevelKeeper;
-  readonly age: AgeGuard;
   proposedCount = 0;
   afterProposal: () => void = () => undefined;
 
@@ -48,16 +46,6 @@ export class StageNode {
     ];
     this.#run({ type: 'assign', arbiterTerm: 1, basedOn: this.state.version, runs, reason: 'stage', atMs: 0 });
     this.proposedCount = 0;
-    const port = {
-      state: () => this.state,
-      term: () => 1,
-      isLeading: () => true,
-      requireLeading: () => this.requireLeading(),
-      isCaughtUp: () => Promise.resolve(true),
-      propose: (command: Command) => this.propose(command),
-      wake: () => undefined,
-    };
-    this.age = new AgeGuard({ port, jumpRate: 1_000, clock, observe: () => undefined });
     this.level = new LevelKeeper({
       port: {
         level: () => this.state.level,

@@ -35,8 +35,6 @@ describe('old copies of disks', function () {
   const copyOf = (machine: number): string => machines.path(`copy-${machine}`);
   const increment = async (machine = 1): Promise<number> =>
     Number(await eventually('INCR succeeds', async () => (await machines.increment(machine)) ?? expect.fail()));
-  const countOf = (event: string): number =>
-    [...machines.running.values()].filter(({ stderr }) => stderr.includes(`"event":"${event}"`)).length;
 
   function serve(env = {}): ServedNode {
     const node = new ServedNode(['serve', '--data', dataOf(1), '--port', `${machines.port}`], { env });
@@ -177,24 +175,30 @@ describe('old copies of disks', function () {
         await expectAbove(lost);
       });
 
-      it('wait for an administrator before they jump past 2^31', async () => {
-        await create(withDateShift(-30 * DAY_MS));
-        await increment();
+      it('serve by themselves after a stop over a weekend, although the jump passes 2^31', async () => {
+        await create(withDateShift(-62 * HOUR_MS));
+        // At 1,000 numbers a second, a counter uses this many in a day.
+        await use(JUMP);
         await stopAll();
         await start({});
-        await eventually('the leader waits', () => expect(countOf('jumpWaiting')).to.equal(1));
-        const status = await machines.status(members);
-        expect([status.health, status.next?.command]).to.deep.equal(['unavailable', 'seqctl cluster jump']);
-        expect(await machines.increment(1)).to.equal(undefined);
-        // A single node is reached through its documented port.
-        const endpoints = members.length === 1 ? `127.0.0.1:${machines.port}` : machines.addressOf(2);
-        const unconfirmed = await machines.ask(`cluster jump --endpoints ${endpoints}`);
-        expect([unconfirmed.code, unconfirmed.talk.includes('a jump of 2592')]).to.deep.equal([5, true]);
-        await machines.offline(`cluster jump --yes --endpoints ${endpoints}`);
         await expectAbove(2 ** 31);
         await expectHealthy();
       });
     });
+
+  it('do not keep three machines down if the leader after a power cut is two months ahead', async () => {
+    await layouts[1]!.create({});
+    await machines.seqctl('cluster can-stop store-1 --wait');
+    // The store that misses these raises cannot win the election.
+    await machines.kill(2);
+    const last = await use(100_000);
+    for (const machine of [1, 3]) await machines.kill(machine);
+    const [ahead] = await Promise.all([machines.start(1, withDateShift(60 * DAY_MS)), machines.start(2)]);
+    await ahead.logged('leaderReady');
+    await machines.start(3);
+    for (const machine of [2, 3]) await expectAbove(last, machine);
+    await ahead.logged('countersJumped');
+  });
 
   it('quarantine the healthy machine that returns after two others have continued from copies', async () => {
     await layouts[1]!.create(withDateShift(-DAY_MS));

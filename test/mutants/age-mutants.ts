@@ -9,15 +9,15 @@ export const AGE_MUTANTS: readonly Mutant[] = [
   mutant('old-data-serves-at-once', {
     rule: 'rule 43: old data jumps before it serves',
     file: 'store/node.ts',
-    from: 'if (!this.age.mayServe())',
+    from: 'if (!this.#age.mayServe())',
     to: 'if (false)',
     test: [SIMULATED, 'repeat no number if every disk returns to a copy'],
   }),
   mutant('jump-ignores-leases', {
     rule: 'rule 43: a jump waits for the leases of the owners',
     file: GUARD,
-    from: 'if (!this.#areLeasesOver())',
-    to: 'if (false)',
+    from: 'if (this.#areLeasesOver())',
+    to: 'if (true)',
     test: [SIMULATED, 'keep the order of numbers if all stores restart'],
   }),
   mutant('time-committed-before-the-jump', {
@@ -83,12 +83,12 @@ export const AGE_MUTANTS: readonly Mutant[] = [
     to: 'if (true)',
     test: [STATE_TEST, 'leaves jumps and large advances out of the rate'],
   }),
-  mutant('jump-passes-32-bits-unasked', {
-    rule: 'rule 46: a jump past 2^31 waits for an administrator',
+  mutant('jump-rate-has-no-limit', {
+    rule: 'rule 46: the estimated rate has an upper bound',
     file: GUARD,
-    from: '!passesInt32(state, jump.bump)',
-    to: 'true',
-    test: [GUARD_TEST, 'waits without committing anything'],
+    from: 'Math.min(ESTIMATED_RATE_MAX, ',
+    to: 'Math.min(Infinity, ',
+    test: [GUARD_TEST, 'limits the rate if a large seed looks like traffic'],
   }),
   mutant('second-restore-starts-below-the-first', {
     rule: 'a bump grows with the age of its snapshot from the first second on',

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { messageOf, SeqError } from '../../src/base/errors.ts';
+import { messageOf } from '../../src/base/errors.ts';
 import { atOnce } from '../../src/base/slices.ts';
 import type { SeededRandom } from '../harness/seeded-random.ts';
 import { violation } from '../harness/violation.ts';
@@ -234,33 +234,23 @@ describe('simulated stores with old data', function () {
       }
     }, 1));
 
-  // Checks rule 46.
-  it('wait for an administrator before a jump past 2^31, and serve by themselves once the clock is corrected', () =>
+  // Checks rule 43.
+  it('serve by themselves after a cold start at which the leader is two months ahead', () =>
     forEachSeed(async (run) => {
       const { set, site, random } = run;
-      const waiting = () => set.stores.find(({ node }) => node?.age.waitingJump !== undefined)?.node;
-      const restartAfter = async (days: number): Promise<void> => {
-        set.stop(set.stores);
-        run.pass(days * DAY_MS);
-        set.start(random, set.stores);
-        await site.sleep(20_000);
-      };
-      for (const { machine } of set.stores) machine.jump(set.stores[0]!.machine.wallMs - machine.wallMs);
-      await site.sleep(30_000);
-
-      await restartAfter(30);
-      expect(() => waiting()!.requireLeading()).to.throw(SeqError, "run 'seqctl cluster jump'");
-      run.pass(-30 * DAY_MS);
+      const [wrong, behind, late] = set.stores as [StoreHost, StoreHost, StoreHost];
+      // The store that misses these raises cannot win the election.
+      set.stop([behind]);
+      await run.take(HOURLY_COUNT);
+      set.stop();
+      wrong.machine.jump(60 * DAY_MS);
+      set.start(random, [wrong, behind, ...set.allocs]);
       await run.take();
-      expect(run.jumpCount).to.equal(0);
-
-      await restartAfter(30);
-      expect(await waiting()!.age.agree({ by: 5_000n, reason: '' })).to.equal(5_000n);
+      expect([set.leader === wrong.node, set.leader!.state.age!.liftedBy > 2n ** 31n]).to.deep.equal([true, true]);
+      set.start(random, [late]);
+      await site.sleep(10_000);
+      await run.elect();
       await run.take();
-
-      await restartAfter(30);
-      expect((await waiting()!.age.agree({ by: undefined, reason: '' })) > 2n ** 31n).to.equal(true);
-      await run.take();
-      expect([run.jumpCount, set.leader!.state.age!.mayPassInt32]).to.deep.equal([2, true]);
-    }, 1));
+      expect([run.jumpCount, set.stores.some(({ disk }) => disk.quarantine)]).to.deep.equal([1, false]);
+    }));
 });

@@ -44,7 +44,6 @@ import { confirm, printDryRun, type Streams } from '../print/terminal.ts';
 import { WATCH_OPTIONS, watching } from '../connect/watch.ts';
 import { clusterCanStop } from './can-stop.ts';
 import { clusterCreate, CREATE_WAIT_DEFAULT } from './create.ts';
-import { clusterJump, parseJump } from './jump.ts';
 
 const LEVEL_ACTIONS = ['raise', 'hold', 'release'] as const;
 type LevelAction = (typeof LEVEL_ACTIONS)[number];
@@ -150,26 +149,6 @@ export const clusterCommand = defineNoun({
           isConfirmed: args.yes,
         };
         return clusterLevel({ ...parseConnection(args), ...flags }, streams);
-      },
-    }),
-    defineCommand({
-      usage: 'jump',
-      summary: 'Agree that counters jump past 2^31 after a long stop, now or in the future',
-      options: {
-        by: { type: 'string', requiresArg: true, describe: 'Jump by this much instead, and ask again next time' },
-        yes: YES,
-        reason: REASON,
-        'dry-run': DRY_RUN,
-      },
-      isChange: true,
-      examples: {
-        '$0 cluster jump --yes': 'Agree, if all applications store the numbers in 64 bits',
-        '$0 cluster jump --by 0': 'Continue without a jump, if the data is certainly no old copy',
-      },
-      run(args, streams) {
-        const by = args.by === undefined ? undefined : parseJump(args.by);
-        const flags = { by, reason: args.reason, isDryRun: args['dry-run'], isConfirmed: args.yes };
-        return clusterJump({ ...parseConnection(args), ...flags }, streams);
       },
     }),
   ],

@@ -91,7 +91,6 @@ export const ACCESS: ReadonlyMap<string, Rule> = new Map([
     'Rejoin',
     'RaiseLevel',
     'HoldLevel',
-    'AgreeToJump',
     'DisarmAlarms',
   ]),
   ...rows('seqsvr.v1.AdminService', EXPORT, ['SaveSnapshot']),

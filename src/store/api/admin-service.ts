@@ -13,8 +13,6 @@ import {
   type AddMemberRequest,
   type AddMemberResponse,
   AdminServiceService,
-  type AgreeToJumpRequest,
-  type AgreeToJumpResponse,
   type AllocMember,
   type CreateClusterRequest,
   type CreateClusterResponse,
@@ -53,8 +51,6 @@ import type { LeaseAuthority, PlacementPort } from '../arbiter-port.ts';
 import { HOLD_REASON_MAX, type LevelKeeper } from '../cluster-level.ts';
 import type { StoreEvent } from '../events.ts';
 import type { MembershipAdmin, MemberView } from '../membership.ts';
-import type { AgeGuard } from '../age-guard.ts';
-import { BUMP_MAX } from '../../model/jump.ts';
 import { isRecovered } from '../snapshot/restart-state.ts';
 import { wasRemoved } from '../state/lift.ts';
 import { type CopiedNode, SnapshotSource } from '../snapshot/source.ts';
@@ -72,7 +68,6 @@ const REPLY_MARGIN_MS = 50;
 export interface AdministeredNode extends StatusNode, CopiedNode {
   readonly members: MembershipAdmin;
   readonly level: Pick<LevelKeeper, 'notes' | 'risesInMs' | 'raise' | 'hold'>;
-  readonly age: Pick<AgeGuard, 'waitingJump' | 'agree'>;
   createCluster(): Promise<CreateClusterResponse>;
   /** Transfers leadership to `name` or the most caught-up active voter. Resolves once another node leads. */
   transferLeader(name: string | undefined): Promise<{ readonly name: string }>;
@@ -138,11 +133,6 @@ export function storeAdminService(parts: AdminParts): Service {
       holdLevel: handlers.unary<HoldLevelRequest, HoldLevelResponse>(async ({ reason, isOver }) => {
         await node.level.hold({ reason: parseReason(reason), isOver });
         return {};
-      }),
-      agreeToJump: handlers.unary<AgreeToJumpRequest, AgreeToJumpResponse>(async ({ by, reason }, context) => {
-        if (by !== undefined && by > BUMP_MAX)
-          throw new SeqError('INVALID_ARGUMENT', `a jump must be at most ${BUMP_MAX}, got ${by}`);
-        return { bump: await bounded('the jump', context, node.age.agree({ by, reason: parseReason(reason) })) };
       }),
       rejoin: handlers.unary<RejoinRequest, RejoinResponse>(() => {
         throw new SeqError('INVALID_ARGUMENT', `${parts.name} is not quarantined: it has no data to move aside`);
@@ -290,7 +280,6 @@ export interface StatusNode {
   readonly work: { readonly stalledMs: number };
   readonly members: Pick<MembershipAdmin, 'list'>;
   readonly level: Pick<LevelKeeper, 'notes' | 'risesInMs'>;
-  readonly age: Pick<AgeGuard, 'waitingJump'>;
   /** Whether a peer has reported that this node was removed. */
   readonly isRemoved: boolean;
   /** Whether this node is the leader and its arbiter is running. */
@@ -421,14 +410,12 @@ function statusOf({ node, authority, advertise, peerAdvertise, diskUse, dataDir 
 }
 
 /** The conditions that need an operator's attention. Each is absent unless it applies. */
-function conditionsOf({ node: { state, age, isLeading = false }, placement, routes }: StatusParts) {
-  const jump = age.waitingJump;
+function conditionsOf({ node: { state, isLeading = false }, placement, routes }: StatusParts) {
   // A follower records only some of the tables.
   const sinceMs = isLeading ? routes?.unownedSinceMs : undefined;
   return {
     ...optional('unassignedSinceUnixMs', sinceMs === undefined ? undefined : BigInt(Math.floor(sinceMs))),
     ...optional('expiredCount', isLeading && placement !== undefined ? expiredCountOf(state, placement) : undefined),
-    ...optional('waitingJump', jump && { ageMs: BigInt(Math.round(jump.ageMs)), bump: jump.bump }),
     ...optional('pause', pauseOf(state)),
     ...optional('heldBackBy', placement?.blockedBy),
     ...(isRecovered(state) ? { isRecovered: true } : {}),

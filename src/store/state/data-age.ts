@@ -13,8 +13,6 @@ export const SAFETY_FACTOR = 10;
 const AVERAGE_MIN_MS = 86_400_000;
 /** The most ceilings whose advances are remembered. Forgetting one only makes a jump larger. */
 export const ADVANCED_MAX = 1_000;
-/** The first number that a signed 32-bit column cannot hold. */
-const INT32_END = 2n ** 31n;
 
 /** What a cluster knows about the age of its data, from cluster level 4 on. Times are Unix ms. */
 export interface DataAge {
@@ -29,7 +27,7 @@ export interface DataAge {
   readonly liftedBy: bigint;
   /** How far large advances have lifted a ceiling, by `ceilingIdOf`. */
   readonly advanced: ReadonlyMap<number, { readonly amount: bigint }>;
-  /** Whether an administrator has agreed that jumps may take counters past 2^31. */
+  /** Has no effect. Stored data may have it set, and the state hash covers it. */
   readonly mayPassInt32: boolean;
 }
 
@@ -66,16 +64,6 @@ export function jumpRateOf({ sections, imports }: AgedState, age: DataAge, least
 /** What a jump at `rate` adds for this age. */
 export function jumpFor({ ageMs, rate }: { readonly ageMs: number; readonly rate: number }): bigint {
   return BigInt(rate) * BigInt(Math.ceil(Math.min(ageMs, AGE_MAX_MS) / 1000));
-}
-
-/** Whether `bump` takes a ceiling that fits a signed 32-bit column out of it. */
-export function passesInt32({ sections }: Pick<AgedState, 'sections'>, bump: bigint): boolean {
-  return sections.some((section) =>
-    slotsOf(section).some((slot) => {
-      const ceiling = ceilingOf(section, slot);
-      return ceiling < INT32_END && ceiling + bump >= INT32_END;
-    }),
-  );
 }
 
 /** One section before and after a raise. `slots` are the own ceilings that the raise named. */

@@ -34,7 +34,6 @@ const NAMES = [
   'holdLevel',
   'checkBackup',
   'requestBackup',
-  'agreeToJump',
 ];
 const METHODS: readonly Method[] = NAMES.map((method) => ({ service: 'AdminService', method }));
 const LIMITS = { lastIndex: 1, limits: { messages: 1, bytes: 0 } };
@@ -57,7 +56,6 @@ export const adminServiceTarget: Target = {
         stateHash: node.stateHash,
         isRemoved: false,
         level: node.level,
-        age: node.age,
         raft: group.raft,
         members,
         work: { stalledMs: 0 },

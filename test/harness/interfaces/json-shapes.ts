@@ -312,7 +312,6 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
   },
   Outage: { code: 'text', message: 'text', definite: 'boolean' },
   ClusterCreation: { clusterId: 'text', isCreated: 'boolean' },
-  ClusterJump: { bump: 'uint64', mayPassInt32: 'boolean' },
   ClusterLevel: {
     level: 'number',
     reachable: 'number',

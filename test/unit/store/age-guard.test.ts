@@ -1,10 +1,10 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../src/base/errors.ts';
+import { BUMP_MAX, ESTIMATED_RATE_MAX } from '../../../src/model/jump.ts';
 import { AgeGuard, IN_SERVICE_MAX_MS, RECORD_TIME_EVERY_MS } from '../../../src/store/age-guard.ts';
 import type { StoreEvent } from '../../../src/store/events.ts';
 import type { Command } from '../../../src/store/state/command.ts';
 import { YOUNG_MAX_MS } from '../../../src/store/state/data-age.ts';
-import { run, TestReplica } from '../../harness/fixtures/store.ts';
+import { raiseOf, run, TestReplica } from '../../harness/fixtures/store.ts';
 import { VirtualClock } from '../../harness/virtual-clock.ts';
 
 const HOUR_MS = 3_600_000;
@@ -35,9 +35,6 @@ describe('AgeGuard', () => {
       state: () => store.state,
       term: () => term,
       isLeading: () => isLeading,
-      requireLeading: () => {
-        if (!isLeading) throw new SeqError('NOT_LEADER', 'no leader is known');
-      },
       isCaughtUp: () => isCaughtUp(),
       propose: async (command: Command) => {
         proposed.push(command.type);
@@ -143,44 +140,24 @@ describe('AgeGuard', () => {
     expect(await countAfter(() => clock.jumpWall(-HOUR_MS))).to.equal(2);
   });
 
-  describe('before a jump past 2^31', () => {
-    it('waits without committing anything, and says so once', () => {
-      const guard = guardAfter(25 * DAY_MS);
-      expect([guard.mayServe(), guard.mayServe(), guard.waitingJump?.bump]).to.deep.equal([
-        false,
-        false,
-        2_160_000_000n,
-      ]);
-      guard.reconcile();
-      expect([proposed, events]).to.deep.equal([[], ['jumpWaiting']]);
-    });
+  it('jumps past 2^31 by itself', async () => {
+    guardAfter(25 * DAY_MS).mayServe();
+    await clock.settle();
+    expect(store.section(0).base).to.equal(2_160_000_000n);
+  });
 
-    it('does not wait if an administrator has agreed in advance', async () => {
-      isLeading = true;
-      expect(await guardAfter(0).agree({ by: undefined, reason: '' })).to.equal(0n);
-      guardAfter(25 * DAY_MS).mayServe();
-      await clock.settle();
-      expect(store.section(0).base).to.equal(2_160_000_000n);
-    });
-
-    it('keeps the owners if the administrator gives 0, and asks again next time', async () => {
-      store.assign(run('a1'), 0);
-      const [guard, before] = [guardAfter(25 * DAY_MS), store.section(0)];
-      guard.mayServe();
-      clock.advance(store.state.cluster!.waitMs);
-      guard.mayServe();
-      await guard.agree({ by: 0n, reason: '' });
-      expect([guard.mayServe(), store.section(0), store.state.age!.mayPassInt32]).to.deep.equal([true, before, false]);
-    });
-
-    it('rejects an amount if no jump is waiting, and any agreement on a follower', async () => {
-      const codeOf = (by?: bigint) =>
-        guardAfter(0)
-          .agree({ by, reason: '' })
-          .catch((error: SeqError) => error.code);
-      expect(await codeOf()).to.equal('NOT_LEADER');
-      isLeading = true;
-      expect([await codeOf(5n), proposed]).to.deep.equal(['INVALID_ARGUMENT', []]);
-    });
+  // Checks rule 46.
+  it('limits the rate if a large seed looks like traffic', async () => {
+    store.assign(run('a1'), 3);
+    store.raise(run('a1'), raiseOf(3, 1, 2n ** 62n));
+    // The state remembers only the largest advances.
+    store.state.setAge({ ...store.state.age!, advanced: new Map() });
+    const guard = guardAfter(1_000 * DAY_MS);
+    guard.mayServe();
+    clock.advance(store.state.cluster!.waitMs);
+    guard.mayServe();
+    await clock.settle();
+    expect(store.section(0).base).to.equal(BigInt(ESTIMATED_RATE_MAX) * 365n * 86_400n);
+    expect(store.section(0).base < BUMP_MAX).to.equal(true);
   });
 });

@@ -122,7 +122,6 @@ describe('access rules', () => {
           'RecordImport',
           'RaiseWriteTimeout',
           'HoldLevel',
-          'AgreeToJump',
           'CreateCluster',
           'RaiseLevel',
         ])

@@ -318,18 +318,7 @@ export interface StoreStatus {
     | boolean
     | undefined;
   /** Set only while it waits for CreateCluster: the absolute path of its empty directory. */
-  emptyDir?:
-    | string
-    | undefined;
-  /** Leader only: set while it does not serve, because an administrator must agree to a jump. */
-  waitingJump?: WaitingJump | undefined;
-}
-
-export interface WaitingJump {
-  /** The age of the data, by the leader's clock. */
-  ageMs: bigint;
-  /** What the jump would add to every counter. */
-  bump: bigint;
+  emptyDir?: string | undefined;
 }
 
 /** An operator's pause of the arbiter. */
@@ -518,20 +507,6 @@ export interface HoldLevelRequest {
 }
 
 export interface HoldLevelResponse {
-}
-
-export interface AgreeToJumpRequest {
-  /** Replaces the size of the waiting jump, at most 2^48. Absent: this and all later jumps may pass 2^31. */
-  by?:
-    | bigint
-    | undefined;
-  /** The requester and the reason, for the audit trail. */
-  reason: string;
-}
-
-export interface AgreeToJumpResponse {
-  /** What was added to every counter. */
-  bump: bigint;
 }
 
 export interface SaveSnapshotRequest {
@@ -1865,7 +1840,6 @@ function createBaseStoreStatus(): StoreStatus {
     diskWaitMs: undefined,
     awaitsCreation: undefined,
     emptyDir: undefined,
-    waitingJump: undefined,
   };
 }
 
@@ -2005,9 +1979,6 @@ export const StoreStatus: MessageFns<StoreStatus> = {
     }
     if (message.emptyDir !== undefined) {
       writer.uint32(282).string(message.emptyDir);
-    }
-    if (message.waitingJump !== undefined) {
-      WaitingJump.encode(message.waitingJump, writer.uint32(322).fork()).join();
     }
     return writer;
   },
@@ -2303,77 +2274,6 @@ export const StoreStatus: MessageFns<StoreStatus> = {
             }
 
             message.emptyDir = reader.string();
-            continue;
-          }
-          case 40: {
-            if (tag !== 322) {
-              break;
-            }
-
-            message.waitingJump = WaitingJump.decode(reader, reader.uint32());
-            continue;
-          }
-        }
-        if ((tag & 7) === 4 || tag === 0) {
-          break;
-        }
-        reader.skip(tag & 7);
-      }
-      return message;
-    } finally {
-      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
-    }
-  },
-};
-
-function createBaseWaitingJump(): WaitingJump {
-  return { ageMs: 0n, bump: 0n };
-}
-
-export const WaitingJump: MessageFns<WaitingJump> = {
-  encode(message: WaitingJump, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
-    if (message.ageMs !== 0n) {
-      if (BigInt.asUintN(64, message.ageMs) !== message.ageMs) {
-        throw new globalThis.Error("value provided for field message.ageMs of type uint64 too large");
-      }
-      writer.uint32(8).uint64(message.ageMs);
-    }
-    if (message.bump !== 0n) {
-      if (BigInt.asUintN(64, message.bump) !== message.bump) {
-        throw new globalThis.Error("value provided for field message.bump of type uint64 too large");
-      }
-      writer.uint32(16).uint64(message.bump);
-    }
-    return writer;
-  },
-
-  decode(input: BinaryReader | Uint8Array, length?: number): WaitingJump {
-    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
-    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
-    if (previousRecursionDepth >= 100) {
-      throw new globalThis.Error("protobuf decode recursion limit exceeded");
-    }
-    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
-    try {
-      const end = length === undefined ? reader.len : reader.pos + length;
-      const message = createBaseWaitingJump();
-      while (reader.pos < end) {
-        const tag = reader.uint32();
-        switch (tag >>> 3) {
-          case 1: {
-            if (tag !== 8) {
-              break;
-            }
-
-            message.ageMs = reader.uint64() as bigint;
-            continue;
-          }
-          case 2: {
-            if (tag !== 16) {
-              break;
-            }
-
-            message.bump = reader.uint64() as bigint;
             continue;
           }
         }
@@ -3857,115 +3757,6 @@ export const HoldLevelResponse: MessageFns<HoldLevelResponse> = {
   },
 };
 
-function createBaseAgreeToJumpRequest(): AgreeToJumpRequest {
-  return { by: undefined, reason: "" };
-}
-
-export const AgreeToJumpRequest: MessageFns<AgreeToJumpRequest> = {
-  encode(message: AgreeToJumpRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
-    if (message.by !== undefined) {
-      if (BigInt.asUintN(64, message.by) !== message.by) {
-        throw new globalThis.Error("value provided for field message.by of type uint64 too large");
-      }
-      writer.uint32(8).uint64(message.by);
-    }
-    if (message.reason !== "") {
-      writer.uint32(18).string(message.reason);
-    }
-    return writer;
-  },
-
-  decode(input: BinaryReader | Uint8Array, length?: number): AgreeToJumpRequest {
-    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
-    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
-    if (previousRecursionDepth >= 100) {
-      throw new globalThis.Error("protobuf decode recursion limit exceeded");
-    }
-    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
-    try {
-      const end = length === undefined ? reader.len : reader.pos + length;
-      const message = createBaseAgreeToJumpRequest();
-      while (reader.pos < end) {
-        const tag = reader.uint32();
-        switch (tag >>> 3) {
-          case 1: {
-            if (tag !== 8) {
-              break;
-            }
-
-            message.by = reader.uint64() as bigint;
-            continue;
-          }
-          case 2: {
-            if (tag !== 18) {
-              break;
-            }
-
-            message.reason = reader.string();
-            continue;
-          }
-        }
-        if ((tag & 7) === 4 || tag === 0) {
-          break;
-        }
-        reader.skip(tag & 7);
-      }
-      return message;
-    } finally {
-      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
-    }
-  },
-};
-
-function createBaseAgreeToJumpResponse(): AgreeToJumpResponse {
-  return { bump: 0n };
-}
-
-export const AgreeToJumpResponse: MessageFns<AgreeToJumpResponse> = {
-  encode(message: AgreeToJumpResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
-    if (message.bump !== 0n) {
-      if (BigInt.asUintN(64, message.bump) !== message.bump) {
-        throw new globalThis.Error("value provided for field message.bump of type uint64 too large");
-      }
-      writer.uint32(8).uint64(message.bump);
-    }
-    return writer;
-  },
-
-  decode(input: BinaryReader | Uint8Array, length?: number): AgreeToJumpResponse {
-    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
-    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
-    if (previousRecursionDepth >= 100) {
-      throw new globalThis.Error("protobuf decode recursion limit exceeded");
-    }
-    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
-    try {
-      const end = length === undefined ? reader.len : reader.pos + length;
-      const message = createBaseAgreeToJumpResponse();
-      while (reader.pos < end) {
-        const tag = reader.uint32();
-        switch (tag >>> 3) {
-          case 1: {
-            if (tag !== 8) {
-              break;
-            }
-
-            message.bump = reader.uint64() as bigint;
-            continue;
-          }
-        }
-        if ((tag & 7) === 4 || tag === 0) {
-          break;
-        }
-        reader.skip(tag & 7);
-      }
-      return message;
-    } finally {
-      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
-    }
-  },
-};
-
 function createBaseSaveSnapshotRequest(): SaveSnapshotRequest {
   return { clusterId: "", knownLevel: undefined };
 }
@@ -4999,19 +4790,6 @@ export const AdminServiceService = {
     responseSerialize: (value: HoldLevelResponse): Buffer => Buffer.from(HoldLevelResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): HoldLevelResponse => HoldLevelResponse.decode(value),
   },
-  /**
-   * Lets a leader commit the jump that it waits with, because that takes counters past 2^31. Without a waiting jump, it
-   * agrees to later ones. Leader only.
-   */
-  agreeToJump: {
-    path: "/seqsvr.v1.AdminService/AgreeToJump" as const,
-    requestStream: false as const,
-    responseStream: false as const,
-    requestSerialize: (value: AgreeToJumpRequest): Buffer => Buffer.from(AgreeToJumpRequest.encode(value).finish()),
-    requestDeserialize: (value: Buffer): AgreeToJumpRequest => AgreeToJumpRequest.decode(value),
-    responseSerialize: (value: AgreeToJumpResponse): Buffer => Buffer.from(AgreeToJumpResponse.encode(value).finish()),
-    responseDeserialize: (value: Buffer): AgreeToJumpResponse => AgreeToJumpResponse.decode(value),
-  },
   /** Clears the alarms of the called node. An alarm returns if its cause recurs. */
   disarmAlarms: {
     path: "/seqsvr.v1.AdminService/DisarmAlarms" as const,
@@ -5080,11 +4858,6 @@ export interface AdminServiceServer extends UntypedServiceImplementation {
    * stored in the Raft log.
    */
   holdLevel: handleUnaryCall<HoldLevelRequest, HoldLevelResponse>;
-  /**
-   * Lets a leader commit the jump that it waits with, because that takes counters past 2^31. Without a waiting jump, it
-   * agrees to later ones. Leader only.
-   */
-  agreeToJump: handleUnaryCall<AgreeToJumpRequest, AgreeToJumpResponse>;
   /** Clears the alarms of the called node. An alarm returns if its cause recurs. */
   disarmAlarms: handleUnaryCall<DisarmAlarmsRequest, DisarmAlarmsResponse>;
 }
@@ -5333,25 +5106,6 @@ export interface AdminServiceClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: HoldLevelResponse) => void,
-  ): ClientUnaryCall;
-  /**
-   * Lets a leader commit the jump that it waits with, because that takes counters past 2^31. Without a waiting jump, it
-   * agrees to later ones. Leader only.
-   */
-  agreeToJump(
-    request: AgreeToJumpRequest,
-    callback: (error: ServiceError | null, response: AgreeToJumpResponse) => void,
-  ): ClientUnaryCall;
-  agreeToJump(
-    request: AgreeToJumpRequest,
-    metadata: Metadata,
-    callback: (error: ServiceError | null, response: AgreeToJumpResponse) => void,
-  ): ClientUnaryCall;
-  agreeToJump(
-    request: AgreeToJumpRequest,
-    metadata: Metadata,
-    options: Partial<CallOptions>,
-    callback: (error: ServiceError | null, response: AgreeToJumpResponse) => void,
   ): ClientUnaryCall;
   /** Clears the alarms of the called node. An alarm returns if its cause recurs. */
   disarmAlarms(

@@ -405,7 +405,7 @@ export interface RecordTimeCommand {
 export interface JumpCommand {
   /** Added to every ceiling, which stops at 2^63-1. */
   bump: bigint;
-  /** If true, an administrator has agreed that this and later jumps may take counters past 2^31. */
+  /** Only copied to the AgeRecord. New entries leave it false. */
   mayPassInt32: boolean;
   /** The cause, for the audit trail. */
   reason: string;
@@ -646,7 +646,7 @@ export interface AgeRecord {
   liftedBy: bigint;
   /** The ceilings that large advances have lifted most, largest first. */
   advanced: AdvancedCeiling[];
-  /** Whether an administrator has agreed that jumps may take counters past 2^31. */
+  /** Has no effect. Stored data may have it set, and the state hash covers it. */
   mayPassInt32: boolean;
 }
 
