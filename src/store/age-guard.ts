@@ -17,6 +17,8 @@ export const IN_SERVICE_MAX_MS = 120_000;
 const CONFIRM_EVERY_MS = 5_000;
 /** A candidate already counts as one that would jump if its data turns old within this time. */
 const ELECTION_MAX_MS = 20_000;
+/** A single store expects for this long after its start that a time daemon may still set the clock. */
+export const CLOCK_SET_WITHIN_MS = 15 * 60_000;
 
 /** What the AgeGuard needs from its node. */
 export interface AgePort {
@@ -24,6 +26,9 @@ export interface AgePort {
   term(): Term;
   /** Whether this node leads and serves. */
   isLeading(): boolean;
+  isSoleVoter(): boolean;
+  /** Stops leading at once. The node campaigns again after its election timeout. */
+  resign(): void;
   /** Whether a quorum confirms a leader, and this store applies in time all that was committed before the call. */
   isCaughtUp(): Promise<boolean>;
   propose(command: Command): Promise<unknown>;
@@ -46,6 +51,11 @@ export interface AgeGuardOptions {
 export class AgeGuard {
   readonly #options: AgeGuardOptions;
   readonly #port: AgePort;
+  readonly #startedMs: number;
+  /** The time of the data while this leader serves, minus the uptime. Setting the clock does not change it. */
+  #dataOffsetMs = 0;
+  /** Whether the data was judged by a clock that has been set since. */
+  #isMisjudged = false;
   /** When this store last knew that it had all entries of a serving leader. */
   #inServiceAt: Instant | undefined;
   #isConfirming = false;
@@ -56,6 +66,7 @@ export class AgeGuard {
   constructor(options: AgeGuardOptions) {
     this.#options = options;
     this.#port = options.port;
+    this.#startedMs = options.clock.nowMs();
   }
 
   /**
@@ -70,13 +81,15 @@ export class AgeGuard {
   /** Takes the next step of a new leader, which must not serve until this returns true. */
   mayServe(): boolean {
     if (this.#isProposing) return false;
-    const atMs = Math.round(this.#options.clock.wallMs());
-    const age = this.#ageIfOld(atMs);
+    const { wallMs, uptimeMs } = this.#options.clock.now();
+    const age = this.#ageIfOld(wallMs);
     if (age === undefined) {
+      this.#isMisjudged = false;
+      this.#dataOffsetMs = Math.max(wallMs, this.#port.state().age?.servedAtMs ?? 0) - uptimeMs;
       this.#doubtFutureTime();
       return true;
     }
-    if (this.#areLeasesOver()) this.#jump(age, atMs).catch(refusalOf);
+    if (this.#areLeasesOver()) this.#jump(age, Math.round(wallMs)).catch(refusalOf);
     return false;
   }
 
@@ -87,22 +100,39 @@ export class AgeGuard {
 
   /** Commits the time when it is due, and confirms that this store is in service. Call it once a second. */
   reconcile(): void {
-    const { clock, jumpRate } = this.#options;
+    const { jumpRate } = this.#options;
     const { age } = this.#port.state();
     if (age === undefined) return;
     const isServed = age.servedInTerm === this.#port.term();
-    const atMs = Math.round(clock.wallMs());
+    const atMs = Math.round(this.checkClock());
     const isDue = !isServed || Math.abs(atMs - age.servedAtMs) >= RECORD_TIME_EVERY_MS;
     if (isDue && this.#port.isLeading() && !this.#isProposing)
       this.#propose({ type: 'recordTime', atMs, jumpRate }).catch(refusalOf);
     if (isServed && this.#sinceInServiceMs() >= CONFIRM_EVERY_MS) void this.#confirmInService();
   }
 
+  /**
+   * Returns the time to record. A single store that has just started resigns if its clock has been set forward, so that
+   * it judges its data again (allocation rule 47). Until then, it counts on from the time of the data.
+   */
+  checkClock(): number {
+    const { clock, jumpRate } = this.#options;
+    const mayBeUnset = jumpRate > 0 && clock.nowMs() - this.#startedMs <= CLOCK_SET_WITHIN_MS;
+    if (!mayBeUnset || !this.#port.isSoleVoter() || !this.#port.isLeading()) return clock.wallMs();
+    const { wallMs, uptimeMs } = clock.now();
+    const stepMs = wallMs - uptimeMs - this.#dataOffsetMs;
+    if (stepMs > YOUNG_MAX_MS) {
+      this.#isMisjudged = true;
+      this.#port.resign();
+    } else if (stepMs > 0) this.#dataOffsetMs += stepMs;
+    return uptimeMs + this.#dataOffsetMs;
+  }
+
   #ageIfOld(wallMs: number): DataAge | undefined {
     const { age } = this.#port.state();
     if (age === undefined || this.#options.jumpRate === 0 || wallMs - age.servedAtMs <= YOUNG_MAX_MS) return undefined;
     // Otherwise one wrong clock would make an ordinary election an outage.
-    return this.#sinceInServiceMs() <= IN_SERVICE_MAX_MS ? undefined : age;
+    return this.#sinceInServiceMs() <= IN_SERVICE_MAX_MS && !this.#isMisjudged ? undefined : age;
   }
 
   /** The jump retires all owners, and with a wrong clock they may still hold leases. */

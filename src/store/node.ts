@@ -308,6 +308,8 @@ export class StoreNode {
     } catch (error) {
       throw this.#withRedirect(error);
     }
+    // An AllocSvr on this machine renews as soon as the clock is set, and must not get a lease for misjudged data.
+    this.#age.checkClock();
     this.requireLeading();
   }
 
@@ -395,6 +397,8 @@ export class StoreNode {
       state: () => this.state,
       term: () => this.raft.term,
       isLeading: () => this.isLeading,
+      isSoleVoter: () => this.raft.voters.flat().every((id) => id === this.identity.nodeId),
+      resign: () => this.#driver.stepDown(),
       isCaughtUp: () => this.isCaughtUp(),
       propose: (command: Command) => this.propose(command),
       wake: () => this.#beginServing(),
@@ -571,6 +575,7 @@ export class StoreNode {
     if (!this.#age.mayServe()) return;
     this.#servingTerm = this.raft.term;
     this.#age.reconcile();
+    if (!this.isLeading) return;
     this.#bootstrapper.proposeFirstPolicy();
     for (const listener of this.#listeners) listener.onLead();
   }

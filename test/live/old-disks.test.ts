@@ -1,4 +1,4 @@
-import { cpSync, rmSync } from 'node:fs';
+import { cpSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { SeqClient } from '../../src/client/client.ts';
@@ -286,6 +286,18 @@ describe('old copies of disks', function () {
       await machines.kill(1);
       expect(await serve().ended()).to.equal(5);
     });
+
+    for (const [date, shiftMs] of [
+      ['the time of the copy', -DAY_MS],
+      ['1970', -Date.now()],
+    ] as const)
+      it(`continue above the lost numbers once the clock is set, after a boot with ${date}`, async () => {
+        await returnToCopy();
+        const clockSet = machines.path('clock-set');
+        await serve(withDateShift(shiftMs, clockSet)).logged('processReady');
+        writeFileSync(clockSet, '');
+        expect(await expectAbove(Number(lost))).to.be.within(JUMP, 1.01 * JUMP);
+      });
 
     for (const cause of ['a kill', 'a power cut'])
       it(`jump exactly once if ${cause} ends the start at any of its syncs`, async function () {

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { messageOf } from '../../src/base/errors.ts';
+import { messageOf, refusalOf } from '../../src/base/errors.ts';
 import { atOnce } from '../../src/base/slices.ts';
 import type { SeededRandom } from '../harness/seeded-random.ts';
 import { violation } from '../harness/violation.ts';
@@ -19,7 +19,7 @@ const DAY_MS = 24 * HOUR_MS;
 const HOURLY_COUNT = 5_000;
 const RUN_LIMIT_MS = HOUR_MS;
 
-/** A set of three stores whose disks are copied and put back. Every number is checked against all earlier ones. */
+/** A set of stores whose disks are copied and put back. Every number is checked against all earlier ones. */
 class OldDataRun {
   readonly site: Site;
   readonly random: SeededRandom;
@@ -28,9 +28,9 @@ class OldDataRun {
   /** The types of all events of the servers. */
   readonly events: string[] = [];
 
-  constructor(seed: number) {
+  constructor(seed: number, storeCount: number) {
     const timing = { leaseMs: 2_600, renewEveryMs: 500, heartbeatMs: 100, electionMinMs: 500 };
-    const size = { storeCount: 3, allocCount: 2, clientCount: 1, callsPerSecond: 1, raiseBy: 10 };
+    const size = { storeCount, allocCount: 2, clientCount: 1, callsPerSecond: 1, raiseBy: 10 };
     const report = (kind: string, why: string): void => void this.violations.push(`${kind}: ${why}`);
     this.site = new Site(drawMistakeOptions(seed, { ...timing, ...size, net: CALM, faults: [] }), {
       report,
@@ -93,9 +93,9 @@ class OldDataRun {
   }
 }
 
-async function forEachSeed(story: (run: OldDataRun, seed: number) => Promise<void>, count = SEEDS): Promise<void> {
+async function forEachSeed(story: (run: OldDataRun, seed: number) => Promise<void>, { count = SEEDS, storeCount = 3 } = {}): Promise<void> {
   for (let seed = 1; seed <= count; seed++) {
-    const run = new OldDataRun(seed);
+    const run = new OldDataRun(seed, storeCount);
     let isOver = false;
     const ended = (async () => {
       await run.production.addSet(run.random);
@@ -138,7 +138,7 @@ describe('simulated stores with old data', function () {
       expect(new Set(running.map(({ state }) => state.version.generation)).size).to.equal(1);
       expect(run.jumpCount).to.equal(1);
       quarantineCount += 3 - running.length;
-    }, 3 * SEEDS);
+    }, { count: 3 * SEEDS });
     expect(quarantineCount, 'the newest copy came too late in some run').to.be.above(0);
   });
 
@@ -186,7 +186,7 @@ describe('simulated stores with old data', function () {
       transport.send({ type: 'snapshot', from: raft.id, to: follower.nodeId, term: raft.term, snapshot });
       await site.sleep(1_000);
       expect(follower.disk.quarantine?.reason).to.include("the leader's state is of generation");
-    }, 1));
+    }, { count: 1 }));
 
   // Checks rule 44.
   it('do not jump in twenty elections if one clock is an hour ahead or behind', () =>
@@ -232,7 +232,7 @@ describe('simulated stores with old data', function () {
         await run.take();
         expect(run.jumpCount).to.equal(jumpCount);
       }
-    }, 1));
+    }, { count: 1 }));
 
   // Checks rule 43.
   it('serve by themselves after a cold start at which the leader is two months ahead', () =>
@@ -253,4 +253,56 @@ describe('simulated stores with old data', function () {
       await run.take();
       expect([run.jumpCount, set.stores.some(({ disk }) => disk.quarantine)]).to.deep.equal([1, false]);
     }));
+});
+
+describe('a simulated single store whose clock is set after its start', function () {
+  this.timeout(0);
+  const alone = { storeCount: 1 };
+
+  /** Starts the store with its date at `wallMs`, and sets the clock once it has led for `afterMs`. */
+  async function bootAt({ set, site, random }: OldDataRun, wallMs: number, afterMs: number): Promise<void> {
+    const { machine } = set.stores[0]!;
+    const behindMs = machine.wallMs - wallMs;
+    machine.jump(-behindMs);
+    set.start(random);
+    await site.until(SERVICE_LIMIT_MS, () => set.isReady);
+    await site.sleep(afterMs);
+    machine.jump(behindMs);
+  }
+
+  // Checks rule 47.
+  for (const date of ['the time of its copy', '1970'])
+    it(`repeats no number after the step, if it has booted with ${date}`, () =>
+      forEachSeed(async (run, seed) => {
+        const { set, site } = run;
+        const { disk, machine } = set.stores[0]!;
+        const [copy, copiedAtMs] = [disk.copy(), machine.wallMs];
+        await run.work();
+        set.stop();
+        disk.restore(copy);
+        // The hour of traffic has stepped the clock too.
+        const earlierJumpCount = run.jumpCount;
+        await bootAt(run, date === '1970' ? 0 : copiedAtMs, seed * 20_000);
+        expect(await set.leader!.confirmLeadership().catch(refusalOf)).to.include({ code: 'NOT_LEADER' });
+        // The AllocSvrs are on other machines, so they serve until their leases end.
+        await site.until(SERVICE_LIMIT_MS, () => run.jumpCount > earlierJumpCount);
+        expect(set.allocs.filter(({ node, machine: own }) => node?.isServingAt(own.now()))).to.deep.equal([]);
+        await run.take();
+        const { raft, state } = set.leader!;
+        expect(raft.term).to.be.at.least(Math.floor((copiedAtMs + HOUR_MS) / 1000));
+        expect(Number(state.age!.liftedBy)).to.be.within(HOUR_MS, 1.05 * HOUR_MS);
+      }, alone));
+
+  // Checks rule 47.
+  it('does not jump after short stops, if it always boots in 1970 and runs for minutes until the step', () =>
+    forEachSeed(async (run) => {
+      for (const afterMs of [5_000, 4 * 60_000, 5_000]) {
+        run.set.stop();
+        await run.site.sleep(30_000);
+        await bootAt(run, 0, afterMs);
+        await run.site.sleep(10_000);
+        await run.take();
+      }
+      expect(run.jumpCount).to.equal(0);
+    }, { ...alone, count: 1 }));
 });

@@ -170,6 +170,12 @@ export class RaftDriver<Result> {
     this.#schedule();
   }
 
+  /** Stops leading at once, without choosing a successor. */
+  stepDown(): void {
+    this.#guard(() => this.core.stepDown());
+    this.#schedule();
+  }
+
   /** Reports that messages to this peer were lost. */
   reportUnreachable(id: NodeId): void {
     if (this.#isStopped) return;

@@ -1,6 +1,11 @@
 import { expect } from 'chai';
 import { BUMP_MAX, ESTIMATED_RATE_MAX } from '../../../src/model/jump.ts';
-import { AgeGuard, IN_SERVICE_MAX_MS, RECORD_TIME_EVERY_MS } from '../../../src/store/age-guard.ts';
+import {
+  AgeGuard,
+  CLOCK_SET_WITHIN_MS,
+  IN_SERVICE_MAX_MS,
+  RECORD_TIME_EVERY_MS,
+} from '../../../src/store/age-guard.ts';
 import type { StoreEvent } from '../../../src/store/events.ts';
 import type { Command } from '../../../src/store/state/command.ts';
 import { YOUNG_MAX_MS } from '../../../src/store/state/data-age.ts';
@@ -14,6 +19,7 @@ describe('AgeGuard', () => {
   let clock: VirtualClock;
   let store: TestReplica;
   let isLeading: boolean;
+  let isSoleVoter: boolean;
   let isCaughtUp: () => Promise<boolean>;
   let proposed: Command['type'][];
   let events: StoreEvent['type'][];
@@ -22,6 +28,7 @@ describe('AgeGuard', () => {
     clock = new VirtualClock();
     store = TestReplica.with(run('a1'));
     isLeading = false;
+    isSoleVoter = false;
     isCaughtUp = () => Promise.resolve(true);
     proposed = [];
     events = [];
@@ -35,6 +42,8 @@ describe('AgeGuard', () => {
       state: () => store.state,
       term: () => term,
       isLeading: () => isLeading,
+      isSoleVoter: () => isSoleVoter,
+      resign: () => void (isLeading = false),
       isCaughtUp: () => isCaughtUp(),
       propose: async (command: Command) => {
         proposed.push(command.type);
@@ -149,7 +158,7 @@ describe('AgeGuard', () => {
   // Checks rule 46.
   it('limits the rate if a large seed looks like traffic', async () => {
     store.assign(run('a1'), 3);
-    store.raise(run('a1'), raiseOf(3, 1, 2n ** 62n));
+    store.raise(run('a1'), raiseOf(3, 1, 10n ** 12n));
     // The state remembers only the largest advances.
     store.state.setAge({ ...store.state.age!, advanced: new Map() });
     const guard = guardAfter(1_000 * DAY_MS);
@@ -159,5 +168,62 @@ describe('AgeGuard', () => {
     await clock.settle();
     expect(store.section(0).base).to.equal(BigInt(ESTIMATED_RATE_MAX) * 365n * 86_400n);
     expect(store.section(0).base < BUMP_MAX).to.equal(true);
+  });
+
+  // Checks rule 47.
+  describe('of a single store', () => {
+    beforeEach(() => {
+      isSoleVoter = true;
+    });
+
+    /** Lets the guard serve for `forMs`. */
+    async function serve(guard: AgeGuard, forMs = 0): Promise<AgeGuard> {
+      isLeading = guard.mayServe();
+      for (const stepMs of [0, forMs]) {
+        clock.advance(stepMs);
+        guard.reconcile();
+        await clock.settle();
+      }
+      return guard;
+    }
+
+    it('gives up the leadership when the clock is set, and then jumps as a new leader does', async () => {
+      const guard = await serve(guardAfter(0), CLOCK_SET_WITHIN_MS - 1_000);
+      const { servedAtMs } = store.state.age!;
+      clock.jumpWall(YOUNG_MAX_MS + 1_000);
+      guard.reconcile();
+      await clock.settle();
+      expect([isLeading, store.state.age!.servedAtMs]).to.deep.equal([false, servedAtMs]);
+      expect([guard.leastTerm() > 0, guard.mayServe()]).to.deep.equal([true, false]);
+      await clock.settle();
+      expect([guard.mayServe(), store.section(0).base]).to.deep.equal([true, 151_000n]);
+    });
+
+    for (const [what, change] of Object.entries({
+      'a step of 150 s': () => clock.jumpWall(YOUNG_MAX_MS - 1),
+      'a suspend': () => clock.suspend(HOUR_MS),
+      'a step after 15 minutes': () => {
+        clock.advance(CLOCK_SET_WITHIN_MS + 1);
+        clock.jumpWall(HOUR_MS);
+      },
+      'a step once it has peers': () => {
+        isSoleVoter = false;
+        clock.jumpWall(HOUR_MS);
+      },
+    }))
+      it(`serves on after ${what}`, async () => {
+        const guard = await serve(guardAfter(0));
+        change();
+        guard.reconcile();
+        expect(isLeading).to.equal(true);
+      });
+
+    it('counts on from the stored time while the clock is behind it, but only for 15 minutes', async () => {
+      const storedMs = Math.round(clock.wallMs() + DAY_MS);
+      const guard = await serve(guardAfter(-DAY_MS), 60_000);
+      expect(store.state.age!.servedAtMs).to.equal(storedMs + 60_000);
+      await serve(guard, CLOCK_SET_WITHIN_MS);
+      expect(store.state.age!.servedAtMs).to.equal(Math.round(clock.wallMs()));
+    });
   });
 });
