@@ -30,7 +30,7 @@ import { ServingGuard } from './lease/serving-guard.ts';
 import { TableWatch } from './lease/table-watch.ts';
 import type { StabilityLimits } from './readers/limits.ts';
 import { StabilityTracker } from './readers/stability.ts';
-import { type CheckName, isSuperseded, register, type StorePort } from './registration.ts';
+import { type CheckName, isSuperseded, register, RetiredError, type StorePort } from './registration.ts';
 import { RoutingState } from './routing-state.ts';
 
 /** Minimum interval between unscheduled requests for the newest table. */
@@ -179,9 +179,9 @@ export class Ownership {
     const before = this.#version;
     if (this.#stopped.signal.aborted || (before !== undefined && !isNewer(table.version, before))) return;
     if (before !== undefined && table.version.generation > before.generation) {
-      return this.#end(
-        `the cluster began generation ${table.version.generation}, this incarnation belongs to ${before.generation}`,
-      );
+      const { generation } = table.version;
+      const why = `the cluster began generation ${generation}, this incarnation belongs to ${before.generation}`;
+      return this.#endWith(new RetiredError(why));
     }
     const index = new RoutingIndex(table);
     const previous = this.routing.table;
@@ -322,12 +322,20 @@ export class Ownership {
   }
 
   #endIfSuperseded(error: SeqError): void {
-    if (isSuperseded(error)) this.#end(error.message, error);
+    if (!isSuperseded(error)) return;
+    // Before its first table, an incarnation cannot tell a jump from a successor, and assumes the jump.
+    const isRetired = error.seenVersion !== undefined && error.seenVersion.generation !== this.#version?.generation;
+    this.#endWith(
+      isRetired ? new RetiredError(error.message) : new SeqError('NOT_OWNER', error.message, { cause: error }),
+    );
   }
 
-  #end(why: string, cause?: SeqError): void {
+  #end(why: string): void {
+    this.#endWith(new SeqError('NOT_OWNER', why));
+  }
+
+  #endWith(error: SeqError): void {
     if (this.#stopped.signal.aborted) return;
-    const error = new SeqError('NOT_OWNER', why, { cause });
     this.#stop(error);
     this.#options.observe({ type: 'fatal', error });
     this.#options.onFatal(error);

@@ -20,6 +20,13 @@ export class NameInUseError extends SeqError {
   }
 }
 
+/** A jump, a recovery or a restore has begun another generation, which ends this incarnation. */
+export class RetiredError extends SeqError {
+  constructor(message: string) {
+    super('NOT_OWNER', message);
+  }
+}
+
 /** Rejects if the AllocSvr must not register at `address` now. */
 export type CheckName = (address: string, call: StoreCall) => Promise<void>;
 

@@ -1,8 +1,8 @@
 import type { AllocEvent } from '../alloc/events.ts';
-import { NameInUseError } from '../alloc/registration.ts';
+import { NameInUseError, RetiredError } from '../alloc/registration.ts';
 import { AllocServer, type AllocServerOptions } from '../alloc/server.ts';
 import { assert } from '../base/assert.ts';
-import { optional } from '../base/errors.ts';
+import { optional, type SeqError } from '../base/errors.ts';
 import { observeAll } from '../base/observer.ts';
 import type { AllocConfig } from '../config/config.ts';
 import type { Backend, Local } from '../gateway/backend.ts';
@@ -192,11 +192,16 @@ async function startAlloc(
     onFatal: (error) => context.fail(error),
     version: programVersion(),
   };
-  const { besideStore } = context;
+  const { besideStore, incarnation } = context;
   const incarnations = new Incarnations({
     ...context,
     start: async (onEnded) => {
-      const own = besideStore === undefined ? optional('incarnation', context.incarnation) : { onEnded };
+      // Two processes with one name would supersede each other for ever, so only a retired one registers again.
+      const ifRetired = (error: SeqError): void =>
+        error instanceof RetiredError ? onEnded(error) : context.fail(error);
+      // A supervisor can report the death only of an incarnation that it has chosen, so it starts the next one itself.
+      const alone = incarnation === undefined ? { onEnded: ifRetired } : { incarnation };
+      const own = besideStore === undefined ? alone : { onEnded };
       // The gateways know the first address, so a port that was picked then must stay.
       const listen = config.advertise === undefined ? (started?.address ?? config.listen) : config.listen;
       const isRestart = isPredecessorDead && started === undefined;

@@ -1,3 +1,4 @@
+import { RetiredError } from '../alloc/registration.ts';
 import type { AllocServer } from '../alloc/server.ts';
 import { sleep } from '../base/clock.ts';
 import { SeqError } from '../base/errors.ts';
@@ -29,9 +30,12 @@ export class Incarnations<Server extends StoppableAlloc> {
     this.#options = options;
   }
 
-  /** Resolves when an incarnation serves. Rejects like AllocServer.start(). */
-  async start(): Promise<void> {
-    this.#server = await this.#options.start((error) => this.#onEnded(error));
+  /** Resolves when an incarnation serves. Rejects like AllocServer.start(), unless that one was only retired. */
+  start(): Promise<void> {
+    return this.#startOne().catch((error: unknown) => {
+      if (!(error instanceof RetiredError)) throw error;
+      return this.#restart(error);
+    });
   }
 
   /** Drains the current incarnation for at most about `withinMs`, and starts no other. */
@@ -43,6 +47,10 @@ export class Incarnations<Server extends StoppableAlloc> {
     await this.#server?.drainAndStop(endMs - clock.nowMs());
   }
 
+  async #startOne(): Promise<void> {
+    this.#server = await this.#options.start((error) => this.#onEnded(error));
+  }
+
   #onEnded(error: SeqError): void {
     // An incarnation that ends while it starts rejects its start instead.
     if (this.#server === undefined) return;
@@ -51,14 +59,14 @@ export class Incarnations<Server extends StoppableAlloc> {
     this.#restarting = this.#restart(error).catch(this.#options.fail);
   }
 
-  /** Retries until the stop, because giving up would take the store of this process down too. */
+  /** Retries until the stop, because giving up would end the process, and any store in it. */
   async #restart(reason: SeqError): Promise<void> {
     const { clock, log } = this.#options;
     for (let error = reason; !this.#isStopping;) {
       log.write('warn', 'allocRestarting', { error, restartInMs: RESTART_AFTER_MS });
       await sleep(clock, RESTART_AFTER_MS);
       try {
-        return this.#isStopping ? undefined : await this.start();
+        return this.#isStopping ? undefined : await this.#startOne();
       } catch (failure) {
         if (!SeqError.is(failure)) throw failure;
         error = failure;

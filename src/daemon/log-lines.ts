@@ -103,7 +103,7 @@ export const LINE_DOCS = {
     },
     allocRestarting: {
       level: 'warn',
-      when: 'The AllocSvr of a combined process has ended or could not start again. The store keeps running.',
+      when: 'An incarnation of the AllocSvr has ended or could not start, and the process starts another.',
       fields: ['error', 'restartInMs'],
     },
     leadershipHandedOver: {
@@ -506,7 +506,7 @@ export const ALLOC_EVENT_DOCS: DocsOf<AllocEvent> = {
   drainFailed: { when: 'The AllocSvr could not notify the stores that it is draining.', fields: ['error'] },
   releaseFailed: { when: 'Sections could not be released. The AllocSvr retries.', fields: ['error', 'leftOutCount'] },
   fatal: {
-    when: 'This incarnation cannot continue safely. The process exits, or a combined one starts another incarnation.',
+    when: 'This incarnation cannot continue safely. The process exits, unless `allocRestarting` follows.',
     fields: ['error'],
   },
 };

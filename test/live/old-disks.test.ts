@@ -1,7 +1,11 @@
 import { cpSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
+import { systemClock } from '../../src/base/clock.ts';
+import { systemRandom } from '../../src/base/random.ts';
 import { SeqClient } from '../../src/client/client.ts';
+import { parseAllocId, parseIncarnation } from '../../src/model/ids.ts';
+import { StoreClient } from '../../src/store/client/client.ts';
 import { findIdentity } from '../../src/store/storage/data-dir.ts';
 import { ServedNode } from '../harness/cluster/served-node.ts';
 import { withDateShift } from '../harness/date-shift.ts';
@@ -247,6 +251,30 @@ describe('old copies of disks', function () {
       expect(await increment()).to.be.below(1_000_000);
       expect((await machines.status([1])).routingVersion.generation).to.equal(generation);
     });
+
+  describe('beside an AllocSvr that has a process of its own', () => {
+    const start = (role: 'store' | 'alloc', env = {}): ServedNode =>
+      new ServedNode(['start', '--config', machines.path(`1/${role}.yaml`)], { env });
+
+    it('let it register again after the jump, but not after another process has taken its name', async () => {
+      await machines.init([1]);
+      const alloc = start('alloc');
+      machines.running.set(2, alloc).set(1, start('store', withDateShift(-10 * MINUTE_MS)));
+      await machines.offline(`cluster create --yes --endpoints ${machines.addressOf(1)}`);
+      const last = await increment();
+      await machines.kill(1);
+      machines.running.set(1, start('store'));
+      await alloc.logged('allocRestarting');
+      expect(await expectAbove(last)).to.be.above(600_000);
+      expect(alloc.stderr).not.to.include('by a newer one');
+
+      const store = new StoreClient({ endpoints: [machines.addressOf(1)], clock: systemClock, random: systemRandom });
+      const { address } = (await machines.status([1])).nodes.find(({ name }) => name === 'alloc-1')!;
+      const namesake = { allocId: parseAllocId('alloc-1'), incarnation: parseIncarnation(systemRandom.id128()) };
+      await store.register({ ...namesake, address, zone: '', clusterId: '' }, { timeoutMs: 10_000 }).finally(() => store.close());
+      expect([await alloc.ended(), alloc.stderr.includes('by a newer one')]).to.deep.equal([1, true]);
+    });
+  });
 
   describe("of a single node's running disk", () => {
     let client: SeqClient;

@@ -755,12 +755,19 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('superseded-run-goes-on', {
     rule: 'rule 9: an incarnation that hears that it was superseded ends',
     file: 'alloc/ownership.ts',
-    from: 'if (isSuperseded(error)) this.#end(error.message, error);',
-    to: '',
+    from: 'if (!isSuperseded(error)) return;',
+    to: 'if (true) return;',
     test: [
       'alloc/node.test.ts',
       'AllocNode being superseded is fatal and stops all serving when the reply to raise reports it',
     ],
+  }),
+  mutant('retired-counts-as-superseded', {
+    rule: 'rule 8: an incarnation that another generation has retired is followed by a new one',
+    file: 'alloc/ownership.ts',
+    from: 'error.seenVersion.generation !== this.#version?.generation',
+    to: 'false',
+    test: ['alloc/node.test.ts', 'tells a retirement by another generation from a successor'],
   }),
   mutant('lag-suspends-lease', {
     rule: 'rule 31: a lag within the lease refuses no call',

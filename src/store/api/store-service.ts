@@ -70,6 +70,7 @@ import type { RenewalLoad } from '../client/types.ts';
 import type { StoreNode } from '../node.ts';
 import { raiseFromWire } from '../state/command-codec.ts';
 import type { Caller } from '../state/command.ts';
+import { NO_INCARNATION } from '../state/lift.ts';
 import { refusalError, refuse, refuseSuperseded } from '../state/result.ts';
 import type { RaiseOutcome, ApplyResult } from '../state/state-machine.ts';
 import type { Cluster, StoreState } from '../state/state.ts';
@@ -454,7 +455,10 @@ async function confirmCurrent(node: StoreNode, caller: Caller): Promise<void> {
 /** Throws NOT_OWNER if the incarnation is superseded or was never registered. */
 function requireCurrent(node: StoreNode, caller: Caller): void {
   if (node.state.isCurrent(caller)) return;
-  const known = node.state.alloc(caller.allocId) === undefined ? 'is not registered' : 'is superseded by a newer one';
+  const newest = node.state.alloc(caller.allocId)?.incarnation;
+  const ended =
+    newest === NO_INCARNATION ? 'was retired by a jump, a recovery or a restore' : 'is superseded by a newer one';
+  const known = newest === undefined ? 'is not registered' : ended;
   throw refusalError(refuseSuperseded(`incarnation ${caller.incarnation} of ${caller.allocId} ${known}`));
 }
 

@@ -2,6 +2,7 @@ import { expect } from 'chai';
 import { serveBatch } from '../../../src/alloc/api/pending-operations.ts';
 import type { AllocEvent } from '../../../src/alloc/events.ts';
 import { AllocNode } from '../../../src/alloc/node.ts';
+import { RetiredError } from '../../../src/alloc/registration.ts';
 import type { WaitContext } from '../../../src/alloc/types.ts';
 import { SeqError } from '../../../src/base/errors.ts';
 import type { AllocId, Epoch, SectionId, Slot } from '../../../src/model/ids.ts';
@@ -839,6 +840,16 @@ describe('AllocNode', () => {
   });
 
   describe('being superseded', () => {
+    // Checks rule 8.
+    for (const jumpCount of [0, 1])
+      it(`tells a retirement by another generation from a successor, after ${jumpCount} jumps`, async () => {
+        await started(0);
+        const seenVersion = { generation: store.generation + jumpCount, value: 99 };
+        store.failures.set('renew', SUPERSEDED.with({ seenVersion }));
+        await clock.elapse(600);
+        expect(fatal.map((error) => error instanceof RetiredError)).to.deep.equal([jumpCount > 0]);
+      });
+
     for (const kind of ['renew', 'raise', 'release'] as const) {
       it(`is fatal and stops all serving when the reply to ${kind} reports it`, async () => {
         await started(0);

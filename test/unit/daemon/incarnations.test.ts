@@ -1,4 +1,5 @@
 import { expect } from 'chai';
+import { RetiredError } from '../../../src/alloc/registration.ts';
 import { SeqError } from '../../../src/base/errors.ts';
 import { Incarnations, RESTART_AFTER_MS } from '../../../src/daemon/incarnations.ts';
 import { createLog } from '../../../src/telemetry/log.ts';
@@ -39,6 +40,22 @@ describe('Incarnations', () => {
     const { clock, ends, incarnations } = await afterFirstEnd();
     await Promise.all([incarnations.stop(20_000), clock.elapse(20_000)]);
     expect(ends).to.have.length(1);
+  });
+
+  it('starts another incarnation if a jump retires the first while it starts', async () => {
+    const clock = new VirtualClock();
+    let startCount = 0;
+    const started = new Incarnations({
+      clock,
+      log: createLog({ node: 'a', threshold: { isWritten: () => false } }),
+      fail: () => expect.fail('the process exits'),
+      start: async () => {
+        if (++startCount === 1) throw new RetiredError('the cluster began a generation');
+        return { cut: () => undefined, drainAndStop: () => Promise.resolve() };
+      },
+    }).start();
+    await Promise.all([started, clock.elapse(2 * RESTART_AFTER_MS)]);
+    expect(startCount).to.equal(2);
   });
 
   it('exits the process if a restart throws an unexpected error', async () => {
