@@ -64,7 +64,7 @@ async function whileNeeded(name, connection) {
 /** A store may stop if it has no vote, or if every other voter is healthy and can be found by its name. */
 function mayStop(name, stores) {
   const own = stores.find((store) => store.name === name);
-  if (own === undefined || [...VOTELESS, 'quarantined', 'replaced'].includes(own.state)) return true;
+  if (own === undefined || [...VOTELESS, 'quarantined', 'empty', 'replaced'].includes(own.state)) return true;
   const isBack = ({ state, fault, uptimeMs }) =>
     ['leader', 'follower'].includes(state) && fault === undefined && uptimeMs >= DNS_CACHE_MS;
   // Only a leader knows whether the others replicate.

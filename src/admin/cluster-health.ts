@@ -1,6 +1,7 @@
 import { type Clock, isoTime } from '../base/clock.ts';
 import { type ConnectionFault, type ErrorCode, optional, SeqError } from '../base/errors.ts';
 import { bareHostOf } from '../model/address.ts';
+import { NO_CLUSTER } from '../model/no-cluster.ts';
 import type { RoutingTable } from '../model/routing.ts';
 import { type StoreFault, storeFaultOf } from '../model/store-health.ts';
 import type { ChannelPool } from '../rpc/client/channel-pool.ts';
@@ -8,6 +9,7 @@ import { versionToWire } from '../rpc/codec/model.ts';
 import type { Alarm, AllocMember, GetStatusResponse, StoreMember, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.ts';
 import type { Version } from '../rpc/gen/seqsvr/v1/common.ts';
 import { discoverStatus } from './discovery.ts';
+import { dataFaultsOf, type Voter } from './store-data.ts';
 import { tokensIn, tokenWarnings } from './token-warnings.ts';
 
 /** A node's status, or the error from requesting it. */
@@ -67,7 +69,7 @@ export interface NodeView {
   readonly role: 'store' | 'alloc';
   readonly address: string;
   /**
-   * - A member: its Raft role, 'learner', 'leaving' or 'quarantined'.
+   * - A member: its Raft role, 'learner', 'leaving', 'empty' or 'quarantined'.
    * - A store that is not a member: 'joining' or 'removed'.
    * - An AllocSvr: 'serving', 'noLease' or 'gone'.
    * - Any node: 'unreachable', 'replaced' (another node or data directory has its address), or 'stray' (a node of
@@ -183,7 +185,10 @@ export function viewOf({ table, answers, split }: Inspection): ClusterReport {
     status?.alarms.some(({ kind }) => kind === 'DELETED') ? [status.name] : [],
   );
   const portFaults = answers.flatMap(portFaultOf);
+  const voters = members.filter(({ role }) => role !== 'learner').map((member) => voterOf(member, nodes, byAddress));
+  const dataFaults = dataFaultsOf(voters, known);
   const problems = [
+    ...dataFaults.map(({ problem }) => problem),
     ...(split === undefined ? [] : [split.problem]),
     ...deleted.map((name) => `files in the data directory of ${name} were deleted: its next restart loses its data`),
     ...(leader === undefined ? ['no store leads: maxSeq cannot be raised and leases cannot be renewed'] : []),
@@ -232,6 +237,7 @@ export function viewOf({ table, answers, split }: Inspection): ClusterReport {
         : undefined) ??
       (split && stepToOneHistory(split, nodes)) ??
       stepToRightNode(nodes) ??
+      dataFaults[0]?.step ??
       stepToServe(
         leader,
         nodes,
@@ -240,6 +246,22 @@ export function viewOf({ table, answers, split }: Inspection): ClusterReport {
       stepToRepair(leader, nodes) ??
       portFaults[0]?.step ??
       (alarmCount > 0 ? { command: 'seqctl alarm list', why: 'to see the alarms' } : undefined),
+  };
+}
+
+/** The status of another node or history at the member's address says nothing about the member's data. */
+function voterOf(
+  { name, address }: StoreName,
+  nodes: readonly NodeView[],
+  byAddress: ReadonlyMap<string, NodeAnswer>,
+): Voter {
+  const row = nodes.find((node) => node.role === 'store' && node.address === address);
+  const role = row?.foundName === undefined ? byAddress.get(address)?.status?.role : undefined;
+  const store = role?.$case === 'store' ? role.value : undefined;
+  return {
+    name,
+    store,
+    isLost: store !== undefined && ['empty', 'quarantined', 'replaced'].includes(row?.state ?? ''),
   };
 }
 
@@ -460,6 +482,11 @@ function stepToRepair(leader: StoreStatus | undefined, nodes: readonly NodeView[
   for (const node of nodes) {
     const { name, state, address, fault } = node;
     if (state === 'unreachable') return node.isHeard ? stepToReach(node) : startStep(node);
+    if (state === 'empty')
+      return {
+        command: `seqctl member config ${name} --out FILE`,
+        why: `unless you can bring back the data of ${name} (see "A dead disk" in docs/operations/recovery.md)`,
+      };
     if (state === 'quarantined' || state === 'replaced')
       return { command: `seqctl member replace ${name}`, why: `to let ${name} rejoin with new data` };
     if (fault?.kind === 'diskStalled' || fault?.kind === 'behind')
@@ -513,6 +540,8 @@ function problemOf(node: NodeView, leader: StoreStatus | undefined): string[] {
   if (fault?.kind === 'disconnected' && leader === undefined) return [];
   if (fault?.kind === 'catchingUp' && state === 'learner') return [];
   if (fault !== undefined) return [`${name} ${fault.text}`];
+  // The empty store beside this AllocSvr is reported, and its advice to create a cluster would repeat numbers.
+  if (error?.includes(NO_CLUSTER)) return [];
   if (state === 'unreachable') return [`${name} does not answer: ${error}`];
   return state === 'noLease' ? [`${name} holds no lease`] : [];
 }
@@ -551,7 +580,7 @@ function storeRow(member: StoreName, answer: NodeAnswer | undefined, leader: Sto
 }
 
 function storeState({ role }: StoreName, store: StoreStatus, fault: StoreFault | undefined): string {
-  if (fault?.kind === 'quarantined' || fault?.kind === 'replaced') return fault.kind;
+  if (fault?.kind === 'quarantined' || fault?.kind === 'empty' || fault?.kind === 'replaced') return fault.kind;
   return role === 'learner' || role === 'leaving' ? role : store.raftRole;
 }
 

@@ -152,7 +152,8 @@ function storeNode(member: StoreMember, answer: NodeAnswer | undefined, leader: 
   if (fault !== undefined && found !== name) return blocked(absence(name, `is not at its address: found ${found}`));
   if (fault?.kind === 'quarantined' || fault?.kind === 'replaced')
     return blocked(absence(name, `needs 'seqctl member replace ${name}'`));
-  if (fault?.kind === 'unreachable' || fault?.kind === 'disconnected') return blocked(absence(name, fault.text));
+  if (fault?.kind === 'unreachable' || fault?.kind === 'empty' || fault?.kind === 'disconnected')
+    return blocked(absence(name, fault.text));
   if (role === 'leaving' || (role === 'learner' && member.wantsVote))
     return blocked({
       kind: 'catchUp',

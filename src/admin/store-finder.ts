@@ -3,6 +3,8 @@ import { formatDuration } from '../base/duration.ts';
 import { SeqError } from '../base/errors.ts';
 import type { Random } from '../base/random.ts';
 import { isDialable } from '../model/address.ts';
+import { NO_CLUSTER } from '../model/no-cluster.ts';
+import { storeFaultOf } from '../model/store-health.ts';
 import type { ChannelPool } from '../rpc/client/channel-pool.ts';
 import type { GetStatusResponse, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.ts';
 import { CallBudget, callLeader, leaderAddressIn, type LeaderSearch, type Send } from '../store/client/retry.ts';
@@ -149,10 +151,7 @@ export class StoreFinder {
   async #leaderAddress(hasFailedBefore: boolean): Promise<string | undefined> {
     try {
       const stores = await this.search();
-      const damaged = stores.flatMap(({ status, store }) =>
-        store.quarantine === undefined ? [] : `${status.name} is quarantined: ${store.quarantine.reason}`,
-      );
-      this.#whyNoLeader = [NO_LEADER, ...damaged].join('; ');
+      this.#whyNoLeader = whyNoLeader(stores);
       return leaderOf(stores)?.address;
     } catch (error) {
       if (hasFailedBefore && SeqError.is(error, 'UNAVAILABLE')) return undefined;
@@ -167,6 +166,16 @@ export class StoreFinder {
   #attemptMs(): number {
     return Math.max(1, Math.min(CALL_LIMIT_MS, this.leftMs));
   }
+}
+
+/** Empty stores beside one that has data must not advise the creation of a cluster. */
+function whyNoLeader(stores: readonly SeenStore[]): string {
+  if (stores.length > 0 && stores.every(({ store }) => store.awaitsCreation)) return NO_CLUSTER;
+  const lost = stores.flatMap(({ status, store }) => {
+    const fault = storeFaultOf({ own: store });
+    return fault?.kind === 'quarantined' || fault?.kind === 'empty' ? `${status.name} ${fault.text}` : [];
+  });
+  return [NO_LEADER, ...lost].join('; ');
 }
 
 function storesAmong(answers: readonly NodeAnswer[]): SeenStore[] {

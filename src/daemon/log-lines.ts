@@ -141,7 +141,7 @@ export const LINE_DOCS = {
     },
     quarantined: {
       level: 'error',
-      when: "The store's data is corrupt. The store serves only its status.",
+      when: "The store's data is corrupt, or contradicts that of the others. The store serves only its status.",
       fields: ['reason', 'sinceUnixMs', 'advice'],
     },
     quarantineNotNoted: {

@@ -9,8 +9,15 @@ import { QuarantineServer } from '../store/api/quarantine-server.ts';
 import type { StoreEvent } from '../store/events.ts';
 import type { StoreNode } from '../store/node.ts';
 import { StoreServer, type StoreServerOptions } from '../store/server.ts';
-import { findIdentity, type Identity, readQuarantine, setAside, writeQuarantine } from '../store/storage/data-dir.ts';
-import { CorruptionError } from '../store/storage/errors.ts';
+import {
+  findIdentity,
+  type Identity,
+  type Quarantine,
+  readQuarantine,
+  setAside,
+  writeQuarantine,
+} from '../store/storage/data-dir.ts';
+import { CorruptionError, NewerDataError } from '../store/storage/errors.ts';
 import { eventLogger, type LogLevel } from '../telemetry/log.ts';
 import { withAdmin } from './admin.ts';
 import { DiskMonitor, storeAlarms } from './alarms.ts';
@@ -209,18 +216,12 @@ async function startStore(
   };
 }
 
-/** The content of quarantine.json. */
-interface QuarantineNote {
-  readonly reason: string;
-  readonly sinceUnixMs: number;
-}
-
 /** The file operations for quarantining a data directory. */
 interface QuarantineFiles {
   /** Resolves to `undefined` if the directory is not quarantined. */
-  read(): Promise<QuarantineNote | undefined>;
+  read(): Promise<Quarantine | undefined>;
   /** Persists the note BEFORE returning, because the process may exit next. An existing note is kept. */
-  write(note: QuarantineNote): void;
+  write(note: Quarantine): void;
   /** Resolves to `undefined` if the identity is unreadable. */
   identity(): Promise<Identity | undefined>;
   /** Moves the content out of the data directory and resolves to its new location. */
@@ -264,7 +265,7 @@ async function serveUnlessQuarantined(options: QuarantineOptions): Promise<Runni
 
 async function serveQuarantined(
   { config, context, files, transport, onQuarantined }: QuarantineOptions,
-  note: QuarantineNote,
+  note: Quarantine,
   join: () => Promise<Running>,
 ): Promise<Running> {
   const { clock, log, fail } = context;
@@ -284,7 +285,7 @@ async function serveQuarantined(
     onFatal: fail,
   });
   onQuarantined?.(server);
-  const advice = context.isSingleNode ? `stop the node and ${RESTORE_ADVICE}` : `see 'seqctl member replace --help'`;
+  const advice = context.isSingleNode ? `stop the node and ${RESTORE_ADVICE}` : `run 'seqctl cluster status'`;
   log.write('error', 'quarantined', { reason: note.reason, sinceUnixMs: note.sinceUnixMs, advice });
   let running: Promise<Running> = Promise.resolve(server);
   void server.rejoined.then(() => {
@@ -309,6 +310,7 @@ function failWithNote(options: QuarantineOptions, error: unknown): void {
   context.fail(error);
 }
 
-function noteOf({ context }: QuarantineOptions, error: CorruptionError): QuarantineNote {
-  return { reason: messageOf(error), sinceUnixMs: context.clock.wallMs() };
+function noteOf({ context }: QuarantineOptions, error: CorruptionError): Quarantine {
+  const newer = error instanceof NewerDataError && { highestCeiling: String(error.highestCeiling) };
+  return { reason: messageOf(error), sinceUnixMs: context.clock.wallMs(), ...newer };
 }

@@ -9,7 +9,15 @@ const LAG_MAX = 100;
 
 /** Why a store is unhealthy. */
 export interface StoreFault {
-  readonly kind: 'unreachable' | 'quarantined' | 'replaced' | 'diskStalled' | 'disconnected' | 'behind' | 'catchingUp';
+  readonly kind:
+    | 'unreachable'
+    | 'quarantined'
+    | 'empty'
+    | 'replaced'
+    | 'diskStalled'
+    | 'disconnected'
+    | 'behind'
+    | 'catchingUp';
   /** Completes a sentence that begins with the store's name. */
   readonly text: string;
 }
@@ -37,6 +45,8 @@ interface OwnStatus extends Leadership {
   readonly nodeId: number;
   readonly nodeUuid: string;
   readonly quarantine?: { readonly reason: string } | undefined;
+  readonly awaitsCreation?: boolean | undefined;
+  readonly standing?: string;
   readonly diskWaitMs?: bigint | undefined;
   readonly commitIndex: bigint;
   readonly appliedIndex: bigint;
@@ -60,7 +70,11 @@ interface MemberProgress {
 export function storeFaultOf({ error, own, member, leader, progress }: StoreFacts): StoreFault | undefined {
   if (error !== undefined) return { kind: 'unreachable', text: `does not answer: ${error}` };
   if (own?.quarantine !== undefined) return { kind: 'quarantined', text: `is quarantined: ${own.quarantine.reason}` };
+  if (own?.awaitsCreation)
+    return { kind: 'empty', text: 'has no data: its directory is empty; is its volume mounted?' };
   if (own && member && (own.nodeId !== member.id || (member.nodeUuid && own.nodeUuid !== member.nodeUuid))) {
+    if (own.standing === 'joining')
+      return { kind: 'replaced', text: 'has no data: it waits with an empty directory to rejoin the cluster' };
     const expected = `node ${member.id} with directory ${member.nodeUuid || 'unknown'}`;
     const found = `node ${own.nodeId} with directory ${own.nodeUuid}`;
     return { kind: 'replaced', text: `answers with another data directory: expected ${expected}, found ${found}` };

@@ -29,6 +29,9 @@ export class LogLostError extends Error {
   override readonly name = 'LogLostError';
 }
 
+/** The leader lacks entries that this node has committed. */
+export class LogForkedError extends LogLostError {}
+
 /**
  * The Raft log, made of the stable entries on disk followed by the unstable entries that are still being written.
  *
@@ -165,8 +168,8 @@ export class RaftLog {
   }
 
   /**
-   * Throws LogLostError if this entry of the leader contradicts the entries that are committed here. That happens only
-   * if a majority has lost entries, as when its disks were replaced by old copies.
+   * Throws LogForkedError if this entry of the leader contradicts the entries that are committed here. That happens
+   * only if a majority has lost entries, as when its disks were replaced by old copies.
    */
   requireSameHistory({ index, term }: EntryId): void {
     if (index > this.commitIndex) return;
@@ -174,7 +177,7 @@ export class RaftLog {
     const known = Math.max(index, this.firstIndex - 1);
     const ownTerm = this.termAt(known) ?? term;
     if (known === index ? ownTerm === term : ownTerm >= term) return;
-    throw new LogLostError(
+    throw new LogForkedError(
       `the leader has entry ${index} of term ${term}, but this node has committed entry ${known} of term ${ownTerm}: ` +
         'the other stores have continued from old copies of their disks',
     );

@@ -1,9 +1,11 @@
+import { assert } from '../base/assert.ts';
 import { type Clock, every, sleep } from '../base/clock.ts';
 import { optional, refusalOf, SeqError } from '../base/errors.ts';
 import type { Observer } from '../base/observer.ts';
 import type { Random } from '../base/random.ts';
 import { inSlices, type Steps } from '../base/slices.ts';
 import type { UnderWay } from '../base/under-way.ts';
+import { highestOf } from '../model/ceilings.ts';
 import { NEWEST_LEVEL } from '../model/cluster-level.ts';
 import { sectionCountOf } from '../model/geometry.ts';
 import type { LeaseTerms } from '../model/lease.ts';
@@ -14,7 +16,7 @@ import { type Applied, RaftDriver } from '../raft/driver/driver.ts';
 import { TRANSFER_MAX_ELECTIONS } from '../raft/driver/handover.ts';
 import type { RaftEvent } from '../raft/driver/ports.ts';
 import { mostCaughtUp } from '../raft/leader.ts';
-import { LogLostError } from '../raft/log.ts';
+import { LogForkedError, LogLostError } from '../raft/log.ts';
 import type { Message } from '../raft/message.ts';
 import type { NodeId } from '../raft/types.ts';
 import type { Transport } from '../rpc/transport.ts';
@@ -27,6 +29,7 @@ import type { PeerMember } from './peer/handshake.ts';
 import { PeerTransport } from './peer/transport.ts';
 import { SharedProposals } from './shared-proposals.ts';
 import { GrowthMeter } from './snapshot/growth.ts';
+import { applyAll } from './snapshot/recover.ts';
 import { ageOriginOf } from './snapshot/restart-state.ts';
 import type { StateCopy } from './snapshot/source.ts';
 import type { Command, Member } from './state/command.ts';
@@ -36,7 +39,7 @@ import { type AppliedEntry, Replica } from './state/replica.ts';
 import type { ApplyResult } from './state/state-machine.ts';
 import type { StoreState } from './state/state.ts';
 import { type Identity, isJoiningMember } from './storage/data-dir.ts';
-import { CorruptionError } from './storage/errors.ts';
+import { CorruptionError, NewerDataError } from './storage/errors.ts';
 import type { OpenedStorage } from './storage/raft-storage.ts';
 
 /** How often the leader reconciles the membership and every node sends its state hash. */
@@ -144,7 +147,13 @@ export class StoreNode {
     this.transport = this.#makeTransport();
     this.#age = this.#makeAgeGuard();
     this.#driver = new RaftDriver<ApplyResult>({
-      raft: { id: identity.nodeId, ...ticksOf(options), ...RAFT_LIMITS, random, leastTerm: () => this.#age.leastTerm() },
+      raft: {
+        id: identity.nodeId,
+        ...ticksOf(options),
+        ...RAFT_LIMITS,
+        random,
+        leastTerm: () => this.#age.leastTerm(),
+      },
       tickMs: tickMsOf(options),
       hardState: opened.hardState,
       appliedIndex: opened.appliedIndex,
@@ -155,9 +164,7 @@ export class StoreNode {
       machine: this.#replica,
       clock,
       observe: (event) => this.#onRaft(event),
-      // The leader saw entries acknowledged that this disk lacks, so it lost data or is an old copy (Raft hazard 29).
-      onFatal: (error) =>
-        this.#fail(error instanceof LogLostError ? new CorruptionError(error.message, { cause: error }) : error),
+      onFatal: (error) => this.#onRaftFailure(error),
     });
     this.#bootstrapper = new Bootstrapper({
       identity,
@@ -496,7 +503,7 @@ export class StoreNode {
       this.state.version.generation,
     ];
     if (sent && sent < own)
-      return this.#fail(new CorruptionError(`the leader's state is of generation ${sent}, but this node has ${own}`));
+      return this.#failAsNewer(`the leader's state is of generation ${sent}, but this node has ${own}`);
     this.#driver.receive(message);
   }
 
@@ -508,7 +515,8 @@ export class StoreNode {
     const { leaderId } = this.#driver.core;
     const known = this.state.members.length > 0 ? this.state.members : this.#options.members;
     const leader = leaderId === this.identity.nodeId ? undefined : known.find(({ id }) => id === leaderId);
-    const message = leader === undefined ? 'no leader is known' : `${this.#options.name} does not lead, ${leader.name} does`;
+    const message =
+      leader === undefined ? 'no leader is known' : `${this.#options.name} does not lead, ${leader.name} does`;
     return new SeqError(
       'NOT_LEADER',
       this.awaitsCreation ? NO_CLUSTER : message,
@@ -554,7 +562,8 @@ export class StoreNode {
     }
     if (command.type === 'init' || command.type === 'raiseLevel') this.#beginServing();
     // A store may be elected at any moment, so it confirms at once that it is in service.
-    if (command.type === 'recordTime' || command.type === 'jump') this.#options.clock.defer(() => this.#age.reconcile());
+    if (command.type === 'recordTime' || command.type === 'jump')
+      this.#options.clock.defer(() => this.#age.reconcile());
     if (command.type !== 'raise' && command.type !== 'recordTime' && result.type !== 'refused') this.#versionChanged();
   }
 
@@ -630,6 +639,27 @@ export class StoreNode {
     if (verdict.type === 'differs' && !this.#isDivergenceReported)
       this.#options.observe({ type: 'stateDiffers', from: verdict.from, index: verdict.index });
     this.#isDivergenceReported = verdict.type === 'differs';
+  }
+
+  #onRaftFailure(error: unknown): void {
+    if (error instanceof LogForkedError) return this.#failAsNewer(error.message);
+    // The leader saw entries acknowledged that this disk lacks, so it lost data or is an old copy (Raft hazard 29).
+    this.#fail(error instanceof LogLostError ? new CorruptionError(error.message, { cause: error }) : error);
+  }
+
+  /** The whole log counts, because the lost history may have committed more of it than this node knows. */
+  #failAsNewer(why: string): void {
+    const state = this.#replica.parseSnapshot(this.#replica.snapshot());
+    assert(state !== undefined, 'a snapshot made here can be read here');
+    const { storage } = this.#options.opened;
+    const { sections } = applyAll({ state, storage, appliedIndex: this.#driver.appliedIndex }).state;
+    const highest = sections.map(({ maxSeq, ceilings }) => highestOf(maxSeq, ceilings));
+    this.#fail(
+      new NewerDataError(
+        why,
+        highest.reduce<bigint>((most, seq) => (seq > most ? seq : most), 0n),
+      ),
+    );
   }
 
   #fail(error: unknown): void {

@@ -219,6 +219,8 @@ describe('old copies of disks', function () {
     await expectAbove(jumped);
     const again = machines.start(3).catch(() => undefined);
     await machines.running.get(3)!.logged('quarantined');
+    // The jump has lifted every counter above those of that store.
+    expect((await machines.status([1, 2, 3])).next?.command).to.equal('seqctl member replace store-3');
     await machines.seqctl('member replace store-3 --yes');
     await again;
     await eventually('the cluster is healthy', async () =>
@@ -271,7 +273,9 @@ describe('old copies of disks', function () {
       const store = new StoreClient({ endpoints: [machines.addressOf(1)], clock: systemClock, random: systemRandom });
       const { address } = (await machines.status([1])).nodes.find(({ name }) => name === 'alloc-1')!;
       const namesake = { allocId: parseAllocId('alloc-1'), incarnation: parseIncarnation(systemRandom.id128()) };
-      await store.register({ ...namesake, address, zone: '', clusterId: '' }, { timeoutMs: 10_000 }).finally(() => store.close());
+      await store
+        .register({ ...namesake, address, zone: '', clusterId: '' }, { timeoutMs: 10_000 })
+        .finally(() => store.close());
       expect([await alloc.ended(), alloc.stderr.includes('by a newer one')]).to.deep.equal([1, true]);
     });
   });

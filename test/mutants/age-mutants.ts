@@ -118,6 +118,20 @@ export const AGE_MUTANTS: readonly Mutant[] = [
     to: 'wallMs',
     test: [SIMULATED, 'does not jump after short stops'],
   }),
+  mutant('newer-data-is-only-damage', {
+    rule: 'rule 48: a store whose committed entries the leader lacks reports its highest ceiling',
+    file: 'store/node.ts',
+    from: 'if (error instanceof LogForkedError)',
+    to: 'if (false)',
+    test: [SIMULATED, 'which was stopped, returns'],
+  }),
+  mutant('repeats-go-unreported', {
+    rule: 'rule 48: the status says that numbers may repeat',
+    file: 'admin/store-data.ts',
+    from: 'ceilingOf(voter) > (known?.liftedBy ?? 0n)',
+    to: 'false',
+    test: ['cli/cluster/view.test.ts', 'says first that numbers may repeat'],
+  }),
   mutant('second-restore-starts-below-the-first', {
     rule: 'a bump grows with the age of its snapshot from the first second on',
     file: 'store/snapshot/restart-state.ts',

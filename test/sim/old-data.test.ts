@@ -93,7 +93,10 @@ class OldDataRun {
   }
 }
 
-async function forEachSeed(story: (run: OldDataRun, seed: number) => Promise<void>, { count = SEEDS, storeCount = 3 } = {}): Promise<void> {
+async function forEachSeed(
+  story: (run: OldDataRun, seed: number) => Promise<void>,
+  { count = SEEDS, storeCount = 3 } = {},
+): Promise<void> {
   for (let seed = 1; seed <= count; seed++) {
     const run = new OldDataRun(seed, storeCount);
     let isOver = false;
@@ -121,28 +124,31 @@ describe('simulated stores with old data', function () {
   // Checks rule 43.
   it('repeat no number if every disk returns to a copy of another age', async () => {
     let quarantineCount = 0;
-    await forEachSeed(async (run) => {
-      const copies = new Map<StoreHost, unknown>();
-      for (const store of run.set.stores) {
-        copies.set(store, store.disk.copy());
-        await run.work();
-        if (run.random.chance(0.5)) await run.elect();
-      }
-      if (run.random.chance(0.5)) await run.set.drain();
-      run.returnTo(copies);
-      run.set.start(run.random, run.set.allocs);
-      await run.take();
-      await run.site.sleep(10_000);
-      await run.take();
-      const running = run.set.stores.flatMap(({ node }) => node ?? []);
-      expect(new Set(running.map(({ state }) => state.version.generation)).size).to.equal(1);
-      expect(run.jumpCount).to.equal(1);
-      quarantineCount += 3 - running.length;
-    }, { count: 3 * SEEDS });
+    await forEachSeed(
+      async (run) => {
+        const copies = new Map<StoreHost, unknown>();
+        for (const store of run.set.stores) {
+          copies.set(store, store.disk.copy());
+          await run.work();
+          if (run.random.chance(0.5)) await run.elect();
+        }
+        if (run.random.chance(0.5)) await run.set.drain();
+        run.returnTo(copies);
+        run.set.start(run.random, run.set.allocs);
+        await run.take();
+        await run.site.sleep(10_000);
+        await run.take();
+        const running = run.set.stores.flatMap(({ node }) => node ?? []);
+        expect(new Set(running.map(({ state }) => state.version.generation)).size).to.equal(1);
+        expect(run.jumpCount).to.equal(1);
+        quarantineCount += 3 - running.length;
+      },
+      { count: 3 * SEEDS },
+    );
     expect(quarantineCount, 'the newest copy came too late in some run').to.be.above(0);
   });
 
-  // Checks rule 45.
+  // Checks rule 45 and rule 48.
   for (const absence of ['stopped', 'cut off'] as const)
     it(`keep the jump of a restored majority when its healthy peer, which was ${absence}, returns`, () =>
       forEachSeed(async (run) => {
@@ -166,27 +172,31 @@ describe('simulated stores with old data', function () {
         await site.sleep(10_000);
         await run.take();
         expect(set.stores.map(({ disk }) => disk.quarantine !== undefined)).to.deep.equal([true, false, false]);
+        expect(Number(healthy.disk.quarantine!.highestCeiling)).to.be.above(HOURLY_COUNT);
         expect(run.jumpCount).to.equal(1);
       }));
 
   // Checks rule 45.
   it('quarantine themselves instead of installing a snapshot from before their jump', () =>
-    forEachSeed(async (run) => {
-      const { set, site, random } = run;
-      const { data } = atOnce(set.leader!.copyState());
-      set.stop(set.stores);
-      run.pass(HOUR_MS);
-      set.start(random, set.stores);
-      await run.take();
-      await site.sleep(5_000);
-      const { transport, raft } = set.leader!;
-      const follower = set.stores.find(({ node }) => node !== set.leader)!;
-      follower.disk.injuries.push('its leader has continued from an old copy');
-      const snapshot = { index: raft.log.lastIndex + 100, term: raft.term, confState: raft.confState, data };
-      transport.send({ type: 'snapshot', from: raft.id, to: follower.nodeId, term: raft.term, snapshot });
-      await site.sleep(1_000);
-      expect(follower.disk.quarantine?.reason).to.include("the leader's state is of generation");
-    }, { count: 1 }));
+    forEachSeed(
+      async (run) => {
+        const { set, site, random } = run;
+        const { data } = atOnce(set.leader!.copyState());
+        set.stop(set.stores);
+        run.pass(HOUR_MS);
+        set.start(random, set.stores);
+        await run.take();
+        await site.sleep(5_000);
+        const { transport, raft } = set.leader!;
+        const follower = set.stores.find(({ node }) => node !== set.leader)!;
+        follower.disk.injuries.push('its leader has continued from an old copy');
+        const snapshot = { index: raft.log.lastIndex + 100, term: raft.term, confState: raft.confState, data };
+        transport.send({ type: 'snapshot', from: raft.id, to: follower.nodeId, term: raft.term, snapshot });
+        await site.sleep(1_000);
+        expect(follower.disk.quarantine?.reason).to.include("the leader's state is of generation");
+      },
+      { count: 1 },
+    ));
 
   // Checks rule 44.
   it('do not jump in twenty elections if one clock is an hour ahead or behind', () =>
@@ -218,21 +228,24 @@ describe('simulated stores with old data', function () {
 
   // Checks rule 44.
   it('jump after a loss of the quorum for four minutes, but not for one', () =>
-    forEachSeed(async (run) => {
-      const { set, site, random } = run;
-      for (const { machine } of set.stores) machine.jump(set.stores[0]!.machine.wallMs - machine.wallMs);
-      for (const [minutes, jumpCount] of [
-        [1, 0],
-        [4, 1],
-      ] as const) {
-        await site.sleep(30_000);
-        set.stop(set.stores.slice(1));
-        await site.sleep(minutes * 60_000);
-        set.start(random, set.stores.slice(1));
-        await run.take();
-        expect(run.jumpCount).to.equal(jumpCount);
-      }
-    }, { count: 1 }));
+    forEachSeed(
+      async (run) => {
+        const { set, site, random } = run;
+        for (const { machine } of set.stores) machine.jump(set.stores[0]!.machine.wallMs - machine.wallMs);
+        for (const [minutes, jumpCount] of [
+          [1, 0],
+          [4, 1],
+        ] as const) {
+          await site.sleep(30_000);
+          set.stop(set.stores.slice(1));
+          await site.sleep(minutes * 60_000);
+          set.start(random, set.stores.slice(1));
+          await run.take();
+          expect(run.jumpCount).to.equal(jumpCount);
+        }
+      },
+      { count: 1 },
+    ));
 
   // Checks rule 43.
   it('serve by themselves after a cold start at which the leader is two months ahead', () =>
@@ -295,14 +308,17 @@ describe('a simulated single store whose clock is set after its start', function
 
   // Checks rule 47.
   it('does not jump after short stops, if it always boots in 1970 and runs for minutes until the step', () =>
-    forEachSeed(async (run) => {
-      for (const afterMs of [5_000, 4 * 60_000, 5_000]) {
-        run.set.stop();
-        await run.site.sleep(30_000);
-        await bootAt(run, 0, afterMs);
-        await run.site.sleep(10_000);
-        await run.take();
-      }
-      expect(run.jumpCount).to.equal(0);
-    }, { ...alone, count: 1 }));
+    forEachSeed(
+      async (run) => {
+        for (const afterMs of [5_000, 4 * 60_000, 5_000]) {
+          run.set.stop();
+          await run.site.sleep(30_000);
+          await bootAt(run, 0, afterMs);
+          await run.site.sleep(10_000);
+          await run.take();
+        }
+        expect(run.jumpCount).to.equal(0);
+      },
+      { ...alone, count: 1 },
+    ));
 });

@@ -11,7 +11,7 @@ import type { StoreEvent } from '../../src/store/events.ts';
 import type { StoreNode } from '../../src/store/node.ts';
 import { StoreServer } from '../../src/store/server.ts';
 import { drawJoiningId } from '../../src/store/storage/data-dir.ts';
-import { CorruptionError } from '../../src/store/storage/errors.ts';
+import { CorruptionError, NewerDataError } from '../../src/store/storage/errors.ts';
 import { DiskStorage } from '../../src/store/storage/raft-storage.ts';
 import { levelNotesInMemory } from '../harness/fixtures/level-notes.ts';
 import { SimDisk } from './disk.ts';
@@ -241,7 +241,8 @@ export class StoreHost {
   #ended(process: SimProcess, error: unknown): void {
     if (!process.isAlive) return;
     if (error instanceof CorruptionError && this.disk.quarantine === undefined) {
-      this.disk.quarantine = { reason: error.message, sinceUnixMs: Math.floor(process.clock.wallMs()) };
+      const newer = error instanceof NewerDataError && { highestCeiling: String(error.highestCeiling) };
+      this.disk.quarantine = { reason: error.message, sinceUnixMs: Math.floor(process.clock.wallMs()), ...newer };
       if (this.disk.injuries.length === 0) this.#witness.onBug(this.name, error);
     } else if (!(error instanceof SeqError) && !(error instanceof CorruptionError) && !isDiskError(error)) {
       this.#witness.onBug(this.name, error);

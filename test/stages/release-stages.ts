@@ -58,6 +58,7 @@ const LIVE: Stage = {
     'live/certificates': [2, 0.7],
     'live/reused-addresses': [1.5, 1],
     'live/old-disks': [1.5, 1],
+    'live/status-causes': [1, 1],
     'live/late-messages': [4, 0.7],
     'live/dead-set': [1.4, 0.6],
     'live/serve': [1.3, 1],

@@ -305,7 +305,7 @@ function storeFields(store: StoreStatus) {
   const isVoting = standing === 'voter' || standing === 'leaving';
   return {
     role: 'store' as const,
-    state: isVoting ? raftRole : standing,
+    state: isVoting || store.awaitsCreation ? raftRole : standing,
     term,
     lastIndex,
     commitIndex,

@@ -153,7 +153,12 @@ function consequenceOf({ name, id, address }: StoreMember, { quarantine }: Store
       `this replaces the old data of ${name} (id ${id}) with the new data directory at ${address}; ` +
       'the old data cannot be used again'
     );
-  return `${name} (id ${id}) is quarantined: ${quarantine.reason}. This moves its data aside and lets it rejoin empty`;
+  const { reason, highestCeiling } = quarantine;
+  const risk =
+    highestCeiling === undefined
+      ? ''
+      : `. Numbers up to ${highestCeiling} may repeat; 'seqctl cluster status' says whether to restore first`;
+  return `${name} (id ${id}) is quarantined: ${reason}${risk}. This moves its data aside and lets it rejoin empty`;
 }
 
 /** Makes a quarantined store move its data aside, and returns its new identity. */

@@ -36,7 +36,7 @@ interface MemberRow {
   /** leader, voter, learner or leaving. */
   readonly role: string;
   /**
-   * 'up', 'quarantined', or:
+   * 'up', 'quarantined', 'empty', or:
    * - down: responds to neither the leader nor this tool.
    * - unheard: responds to this tool but not to the leader.
    * - unreachable: responds to the leader but not to this tool.
@@ -118,6 +118,7 @@ function stateOf(facts: {
   // A store that cannot read its identity is assumed to be the member at that address.
   if (store?.quarantine !== undefined && (store.nodeUuid === '' || store.nodeUuid === member.nodeUuid))
     return 'quarantined';
+  if (fault?.kind === 'empty') return 'empty';
   if (store === undefined || (member.nodeUuid !== '' && store.nodeUuid !== member.nodeUuid)) return 'replaced';
   if (fault !== undefined && fault.kind !== 'disconnected') return fault.kind;
   return isActive === false ? 'unheard' : 'up';

@@ -26,6 +26,7 @@ const TONES = {
   unavailable: 'bad',
   unreachable: 'bad',
   quarantined: 'bad',
+  empty: 'bad',
   stray: 'bad',
   down: 'bad',
   disconnected: 'bad',

@@ -398,7 +398,14 @@ function statusOf({ node, authority, advertise, peerAdvertise, diskUse, dataDir 
     }),
     members: members.map(memberToWire),
     quarantine: undefined,
-    ...(node.awaitsCreation === true && { awaitsCreation: true, emptyDir: dataDir && resolve(dataDir) }),
+    // Empty stores elect a leader too, but it leads no cluster.
+    ...(node.awaitsCreation === true && {
+      raftRole: 'empty',
+      leaderId: 0,
+      awaitsCreation: true,
+      emptyDir: dataDir && resolve(dataDir),
+    }),
+    ...optional('liftedBy', state.age?.liftedBy || undefined),
     standing: node.isRemoved ? 'removed' : (own?.role ?? 'joining'),
     // Prefer the committed addresses, because others dial those.
     peerAddress: own?.peerAddress ?? peerAdvertise,

@@ -13,7 +13,7 @@ import { GrpcHealth } from '../../rpc/server/health.ts';
 import { type RpcServer, type ServerStats, sumServerStats } from '../../rpc/server/server.ts';
 import { Handlers, type Service } from '../../rpc/server/service.ts';
 import { grpcTransport, type Transport } from '../../rpc/transport.ts';
-import type { Identity } from '../storage/data-dir.ts';
+import type { Identity, Quarantine } from '../storage/data-dir.ts';
 import { type Build, requireCluster } from './admin-service.ts';
 
 export interface QuarantineServerOptions {
@@ -22,7 +22,7 @@ export interface QuarantineServerOptions {
   /** The identity of the data directory, or `undefined` if it is unreadable. */
   readonly identity: Identity | undefined;
   /** The corruption that was found, and when. */
-  readonly quarantine: { readonly reason: string; readonly sinceUnixMs: number };
+  readonly quarantine: Quarantine;
   /** `host:port` of the store API. */
   readonly listen: string;
   readonly advertise: string;
@@ -105,6 +105,8 @@ export class QuarantineServer {
 
   #status(): GetStatusResponse {
     const { name, clusterId, build, clock, identity, quarantine, advertise, peerAdvertise } = this.#options;
+    const { reason, sinceUnixMs, highestCeiling } = quarantine;
+    const newer = highestCeiling !== undefined && { highestCeiling: BigInt(highestCeiling) };
     const nothing = {
       firstIndex: 0n,
       lastIndex: 0n,
@@ -127,7 +129,7 @@ export class QuarantineServer {
           nodeUuid: identity?.nodeUuid ?? '',
           raftRole: 'quarantined',
           standing: 'quarantined',
-          quarantine: { reason: quarantine.reason, sinceUnixMs: BigInt(quarantine.sinceUnixMs) },
+          quarantine: { reason, sinceUnixMs: BigInt(sinceUnixMs), ...newer },
           peerAddress: peerAdvertise,
           address: advertise,
           dataBytes: 0n,

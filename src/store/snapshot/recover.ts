@@ -148,7 +148,11 @@ async function recover(opened: OpenedStorage, identity: Identity, options: Recov
 }
 
 /** Applies the whole log, because no majority is left to decide which entries were committed. */
-export function applyAll({ state, storage, appliedIndex }: OpenedStorage): Replica {
+export function applyAll({
+  state,
+  storage,
+  appliedIndex,
+}: Pick<OpenedStorage, 'state' | 'storage' | 'appliedIndex'>): Replica {
   const replica = new Replica(state, () => undefined);
   for (let index = appliedIndex + 1; index <= storage.lastIndex; index += 1) {
     const [entry] = storage.entries(index, index, 0);

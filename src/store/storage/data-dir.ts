@@ -64,6 +64,8 @@ export interface IdentityFile extends Identity {
 export interface Quarantine {
   readonly reason: string;
   readonly sinceUnixMs: number;
+  /** See NewerDataError. It is a decimal number, because JSON has no 64-bit integers. */
+  readonly highestCeiling?: string;
 }
 
 export interface DataDir {
@@ -224,9 +226,9 @@ export async function readQuarantine(path: string): Promise<Quarantine | undefin
  * Prevents any store from starting on this data. The write is synchronous and durable, so the process may exit right
  * after it. An existing note is kept, because the first reason matters most.
  */
-export function writeQuarantine(path: string, { reason, sinceUnixMs }: Quarantine): void {
+export function writeQuarantine(path: string, note: Quarantine): void {
   makePrivateFolder(path);
-  createFileSync(join(path, QUARANTINE_FILE), jsonText({ reason, sinceUnixMs }));
+  createFileSync(join(path, QUARANTINE_FILE), jsonText(note));
 }
 
 /**
@@ -394,7 +396,8 @@ async function unfinishedIn(path: string, names: readonly string[]): Promise<str
 
 function isQuarantine(value: unknown): value is Quarantine {
   if (typeof value !== 'object' || value === null) return false;
-  const { reason, sinceUnixMs } = value as Partial<Record<keyof Quarantine, unknown>>;
+  const { reason, sinceUnixMs, highestCeiling = '0' } = value as Partial<Record<keyof Quarantine, unknown>>;
+  if (typeof highestCeiling !== 'string' || !/^\d{1,19}$/.test(highestCeiling)) return false;
   return typeof reason === 'string' && typeof sinceUnixMs === 'number' && Number.isFinite(sinceUnixMs);
 }
 

@@ -255,6 +255,59 @@ describe('cluster view', () => {
     });
   }
 
+  describe('of stores that have lost their data', () => {
+    const withoutState = { members: [], allocs: [], appliedIndex: 0n, leaderId: 0 };
+    const LOSSES = {
+      empty: { ...withoutState, nodeUuid: 'v', raftRole: 'empty', standing: 'joining', awaitsCreation: true },
+      'empty and joining': { ...withoutState, nodeId: 70_000, raftRole: 'follower', standing: 'joining' },
+      'an old copy': { ...withoutState, raftRole: 'quarantined', quarantine: { reason: 'old', sinceUnixMs: 5n } },
+    };
+    const newer = (id: number, highestCeiling: bigint): NodeAnswer =>
+      store(id, { ...LOSSES['an old copy'], quarantine: { reason: 'forked', sinceUnixMs: 5n, highestCeiling } });
+    const survivor = store(3, { raftRole: 'preCandidate', leaderId: 0 });
+
+    for (const [what, loss] of Object.entries(LOSSES)) {
+      it(`advises a forced recovery on the third store if two are ${what}`, () => {
+        const { problems, next } = view(store(1, loss), store(2, loss), survivor);
+        expect(problems[0]).to.equal('store-1 and store-2 have no data that the cluster can use, so it has no quorum');
+        expect(next?.command).to.equal('seqsvr store recover --force-new-cluster --config FILE');
+        expect(next?.why).to.include('on the machine of store-3');
+      });
+
+      it(`advises a restore if all are ${what}, and a start while a store that may have data is down`, () => {
+        const commands = [
+          [store(1, loss), store(2, loss), store(3, loss)],
+          [store(1, loss), store(2, loss), silent('s:3')],
+          [store(1, loss), silent('s:2'), survivor],
+        ].map((answers) => view(...answers).next?.command);
+        expect(commands).to.deep.equal([
+          'seqctl snapshot restore FILE --bump auto',
+          'seqsvr start --config FILE',
+          'seqsvr start --config FILE',
+        ]);
+      });
+    }
+
+    it('says that a member has no data, whether or not it is ready to rejoin', () => {
+      for (const loss of [LOSSES.empty, LOSSES['empty and joining']])
+        expect(view(store(1), store(2, loss), ...all.slice(2)).problems.join()).to.match(/^store-2 has no data/);
+    });
+
+    // Checks rule 48.
+    it('says first that numbers may repeat, unless a jump has passed the newer data', () => {
+      const after = (liftedBy: bigint) => view(store(1, { liftedBy }), store(2), newer(3, 500n), alloc(1), alloc(2));
+      expect(after(499n).problems[0]).to.match(/^numbers may repeat: store-3 .* 500$/);
+      expect(after(499n).next?.command).to.equal('seqctl snapshot restore FILE --bump 500');
+      expect(after(500n).problems).to.deep.equal(['store-3 is quarantined: forked']);
+      expect(after(500n).next?.command).to.equal('seqctl member replace store-3');
+    });
+
+    it('names the largest bump of several stores, and lets the restore find one that is above the maximum', () => {
+      const commands = [900n, 2n ** 60n].map((most) => view(newer(1, most), newer(2, 500n), survivor).next?.command);
+      expect(commands).to.deep.equal(['900', 'auto'].map((bump) => `seqctl snapshot restore FILE --bump ${bump}`));
+    });
+  });
+
   it('is unavailable when no AllocSvr serves', () => {
     expect(view(store(1), store(2), store(3), silent('a:1'), alloc(2, { isServing: false })).health).to.equal(
       'unavailable',

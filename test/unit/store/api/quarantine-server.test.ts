@@ -24,7 +24,7 @@ describe('QuarantineServer', () => {
       name: 's1',
       clusterId: CLUSTER_ID,
       identity: IDENTITY,
-      quarantine: { reason: 'a bad checksum', sinceUnixMs: 5 },
+      quarantine: { reason: 'a bad checksum', sinceUnixMs: 5, highestCeiling: '9007199254740993' },
       listen: '127.0.0.1:0',
       advertise: 's1:1',
       peerAdvertise: 's1:2',
@@ -45,7 +45,7 @@ describe('QuarantineServer', () => {
     const { role } = await channel.call(Admin.getStatus, {}, CALL);
     expect(role?.value).to.deep.include({
       standing: 'quarantined',
-      quarantine: { reason: 'a bad checksum', sinceUnixMs: 5n },
+      quarantine: { reason: 'a bad checksum', sinceUnixMs: 5n, highestCeiling: 2n ** 53n + 1n },
     });
     const error = await errorOf(channel.call(Store.load, run('a1'), CALL));
     expect(error).to.include({ code: 'UNAVAILABLE', definite: true });

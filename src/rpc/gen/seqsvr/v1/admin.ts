@@ -211,7 +211,10 @@ export interface StoreStatus {
   nodeId: number;
   /** The identity of the data directory, 32 hex digits. Empty if the node is quarantined and it is unreadable. */
   nodeUuid: string;
-  /** follower, preCandidate, candidate, leader, or quarantined (not participating in Raft). */
+  /**
+   * follower, preCandidate, candidate, leader, empty (waiting for CreateCluster), or quarantined (not participating in
+   * Raft).
+   */
   raftRole: string;
   /** The current Raft term. 0: none yet. */
   term: bigint;
@@ -318,7 +321,11 @@ export interface StoreStatus {
     | boolean
     | undefined;
   /** Set only while it waits for CreateCluster: the absolute path of its empty directory. */
-  emptyDir?: string | undefined;
+  emptyDir?:
+    | string
+    | undefined;
+  /** The sum of all jumps and bumps, below which no counter continues. Absent: there was none. */
+  liftedBy?: bigint | undefined;
 }
 
 /** An operator's pause of the arbiter. */
@@ -346,6 +353,8 @@ export interface Quarantine {
   reason: string;
   /** When the problem was detected, in Unix ms. */
   sinceUnixMs: bigint;
+  /** Set only if the store has committed entries that the leader lacks: the highest ceiling in its data. */
+  highestCeiling?: bigint | undefined;
 }
 
 export interface AllocMember {
@@ -1840,6 +1849,7 @@ function createBaseStoreStatus(): StoreStatus {
     diskWaitMs: undefined,
     awaitsCreation: undefined,
     emptyDir: undefined,
+    liftedBy: undefined,
   };
 }
 
@@ -1979,6 +1989,12 @@ export const StoreStatus: MessageFns<StoreStatus> = {
     }
     if (message.emptyDir !== undefined) {
       writer.uint32(282).string(message.emptyDir);
+    }
+    if (message.liftedBy !== undefined) {
+      if (BigInt.asUintN(64, message.liftedBy) !== message.liftedBy) {
+        throw new globalThis.Error("value provided for field message.liftedBy of type uint64 too large");
+      }
+      writer.uint32(288).uint64(message.liftedBy);
     }
     return writer;
   },
@@ -2276,6 +2292,14 @@ export const StoreStatus: MessageFns<StoreStatus> = {
             message.emptyDir = reader.string();
             continue;
           }
+          case 36: {
+            if (tag !== 288) {
+              break;
+            }
+
+            message.liftedBy = reader.uint64() as bigint;
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2410,7 +2434,7 @@ export const LevelHold: MessageFns<LevelHold> = {
 };
 
 function createBaseQuarantine(): Quarantine {
-  return { reason: "", sinceUnixMs: 0n };
+  return { reason: "", sinceUnixMs: 0n, highestCeiling: undefined };
 }
 
 export const Quarantine: MessageFns<Quarantine> = {
@@ -2423,6 +2447,12 @@ export const Quarantine: MessageFns<Quarantine> = {
         throw new globalThis.Error("value provided for field message.sinceUnixMs of type uint64 too large");
       }
       writer.uint32(16).uint64(message.sinceUnixMs);
+    }
+    if (message.highestCeiling !== undefined) {
+      if (BigInt.asUintN(64, message.highestCeiling) !== message.highestCeiling) {
+        throw new globalThis.Error("value provided for field message.highestCeiling of type uint64 too large");
+      }
+      writer.uint32(24).uint64(message.highestCeiling);
     }
     return writer;
   },
@@ -2454,6 +2484,14 @@ export const Quarantine: MessageFns<Quarantine> = {
             }
 
             message.sinceUnixMs = reader.uint64() as bigint;
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.highestCeiling = reader.uint64() as bigint;
             continue;
           }
         }
