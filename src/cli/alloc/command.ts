@@ -102,10 +102,17 @@ export const allocCommand = defineNoun({
 
 type AllocArgs = ConnectionArgs & { readonly name: string; readonly reason: string; readonly isDryRun: boolean };
 
-/** `seqctl alloc list` prints the leader's view of the AllocSvrs. */
+/** `seqctl alloc list` prints the leader's view of the AllocSvrs. It asks a drained one whether it still runs. */
 function allocList(args: ConnectionArgs, streams: Streams): Promise<number> {
   return withSession(args, async ({ finder }) => {
-    const rows = (await fetchArbiter(finder)).allocs.map(allocRow);
+    const rows = await Promise.all(
+      (await fetchArbiter(finder)).allocs.map(async (alloc) => {
+        if (alloc.state !== 'draining' || alloc.sectionCount > 0) return allocRow(alloc);
+        const role = (await finder.statusAt(alloc.address))?.role;
+        const isServing = role?.$case === 'alloc' && role.value.allocId === alloc.id && role.value.isServing;
+        return allocRow({ ...alloc, isServing });
+      }),
+    );
     print(streams.output, args.output, {
       kind: 'AllocList',
       body: { allocs: rows },

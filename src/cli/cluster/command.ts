@@ -158,7 +158,7 @@ const COLUMNS: readonly TableColumn<NodeView>[] = [
   { title: 'NAME', cell: ({ name }) => name },
   { title: 'ROLE', cell: ({ role }) => role },
   { title: 'ADDRESS', cell: ({ address }) => address },
-  { title: 'STATE', cell: ({ state }) => state },
+  { title: 'STATE', cell: ({ state, condition }) => (state === 'serving' ? (condition ?? state) : state) },
   { title: 'TERM', cell: ({ term }) => numberText(term) },
   {
     title: 'COMMIT/APPLIED',

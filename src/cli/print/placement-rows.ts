@@ -154,8 +154,10 @@ export function progressOf(
 /** One row of `seqctl alloc list`. Unknown values are `undefined` and omitted from JSON. */
 export interface AllocRow {
   readonly name: string;
-  /** 'joined', 'draining', or 'gone' (dead or removed). */
+  /** 'joined', 'draining', or 'gone' (stopped, dead or removed). */
   readonly state: string;
+  /** How far the drain has come, in the words of `seqctl cluster status`. */
+  readonly condition?: 'draining' | 'drained';
   readonly sections: number;
   /** Whether callers should prefer it. */
   readonly isActive?: boolean;
@@ -179,7 +181,7 @@ export const ACTIVE_COLUMN: TableColumn<{ readonly isActive?: boolean | undefine
 
 export const ALLOC_COLUMNS: readonly TableColumn<AllocRow>[] = [
   { title: 'NAME', cell: ({ name }) => name },
-  { title: 'STATE', cell: ({ state }) => state },
+  { title: 'STATE', cell: ({ state, condition }) => condition ?? state },
   { title: 'SECTIONS', cell: ({ sections }) => String(sections) },
   ACTIVE_COLUMN,
   { title: 'CALLS/S', cell: ({ callsPerSecond }) => String(callsPerSecond) },
@@ -191,6 +193,7 @@ export const ALLOC_COLUMNS: readonly TableColumn<AllocRow>[] = [
   { title: 'INCARNATION', isWide: true, cell: ({ incarnation }) => incarnation },
 ];
 
+/** The stores cannot tell a drained AllocSvr from one that has stopped. Without `isServing`, its lease decides. */
 export function allocRow({
   id,
   address,
@@ -202,10 +205,13 @@ export function allocRow({
   heardMsAgo,
   waitLeftMs,
   callsPerSecond,
-}: AllocView): AllocRow {
+  isServing = waitLeftMs > 0,
+}: AllocView & { readonly isServing?: boolean }): AllocRow {
+  const hasStopped = state === 'draining' && sectionCount === 0 && !isServing;
   return {
     name: id,
-    state,
+    state: hasStopped ? 'gone' : state,
+    ...(state === 'draining' && !hasStopped && { condition: sectionCount === 0 ? 'drained' : 'draining' }),
     sections: sectionCount,
     ...optional('isActive', isActive),
     callsPerSecond,

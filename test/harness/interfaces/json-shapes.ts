@@ -117,6 +117,7 @@ const MEMBER = {
 const ALLOC = {
   name: 'text',
   state: 'text',
+  condition: 'text?',
   sections: 'number',
   isActive: 'boolean?',
   callsPerSecond: 'number',

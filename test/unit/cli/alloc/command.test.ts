@@ -67,6 +67,16 @@ describe('drainProgress', () => {
 });
 
 describe('allocRow', () => {
+  for (const [change, expected] of [
+    [{}, ['draining', 'draining']],
+    [{ sectionCount: 0 }, ['draining', 'drained']],
+    [{ sectionCount: 0, waitLeftMs: 0 }, ['gone', undefined]],
+  ] as const)
+    it(`calls an AllocSvr ${expected[1] ?? expected[0]} at that stage of its drain`, () => {
+      const { state, condition } = allocRow({ ...draining, ...change });
+      expect([state, condition]).to.deep.equal(expected);
+    });
+
   it('maps the fields of an AllocSvr, and omits an unknown heardMsAgo', () => {
     expect(allocRow(view('a1', { heardMsAgo: -1n })).heardMsAgo).to.equal(undefined);
     expect(allocRow(view('a1'))).to.deep.include({ name: 'a1', heardMsAgo: 7, waitLeftMs: 3000, sections: 5 });
