@@ -6,7 +6,6 @@ export const CHECKS = [
   'packageTypes',
   'commands',
   'json',
-  'start',
   'transcript',
   'metrics',
   'events',

@@ -6,8 +6,6 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import { projectRoot } from '../harness/project-root.ts';
 import { PROGRAM } from '../harness/cluster/node-process.ts';
-import { freeServePort, ServedNode } from '../harness/cluster/served-node.ts';
-import { until } from '../harness/until.ts';
 import { figure } from '../harness/figure.ts';
 import { describePreviousRelease, type Released, releasedOrSkip } from '../harness/releases/released.ts';
 import { expectOnlyIntended } from './breaks.ts';
@@ -93,23 +91,6 @@ describePreviousRelease('a script for the released commands', function (release)
       figure(this, `${Object.keys(files).length} cases`);
     } finally {
       taken.close();
-    }
-  });
-
-  it('gets a serving node from `serve` on an empty directory', async () => {
-    const folder = temporaryFolder();
-    const node = new ServedNode(['serve', '--data', folder, '--port', `${await freeServePort()}`], {
-      staysEmpty: true,
-    });
-    try {
-      const [event] = await until(
-        'it serves or waits',
-        30_000,
-        () => /processReady|noCluster/.exec(node.stderr) ?? undefined,
-      );
-      expectOnlyIntended('start', event === 'processReady' ? [] : [`serve logs ${event}`]);
-    } finally {
-      await node.stop('SIGKILL');
     }
   });
 

@@ -1,7 +1,7 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { request } from 'node:https';
 import { join } from 'node:path';
-import { NodeProcess, PROGRAM } from '../../harness/cluster/node-process.ts';
+import { NodeProcess } from '../../harness/cluster/node-process.ts';
 import { freeBasePort, freePorts } from '../../harness/ports.ts';
 import { projectRoot } from '../../harness/project-root.ts';
 import { Seqctl } from '../../harness/releases/seqctl.ts';
@@ -96,7 +96,7 @@ export async function startCluster(folder: string, options: ClusterOptions): Pro
       `cluster create --yes --ca ${tls[0]} --cert ${tls[1]} --key ${tls[2]}`,
       listen.map((port) => `${HOST}:${port}`).join(),
     );
-  const stop = await start(folder, programs, program === PROGRAM ? create : undefined);
+  const stop = await start(folder, programs, create);
   return { stores: admin.map((port) => portOf(port)), alloc, gateway, stop };
 }
 
@@ -156,7 +156,7 @@ async function writeGateway(
 async function start(
   folder: string,
   programs: ReadonlyMap<string, string>,
-  create?: () => Promise<unknown>,
+  create: () => Promise<unknown>,
 ): Promise<Cluster['stop']> {
   const logFolder = join(folder, 'logs');
   mkdirSync(logFolder);
@@ -168,7 +168,7 @@ async function start(
     await Promise.all(nodes.filter(({ isRunning }) => isRunning).map((node) => node.stop('SIGKILL')));
   };
   try {
-    await Promise.all([...nodes.map((node) => node.start()), create?.()]);
+    await Promise.all([...nodes.map((node) => node.start()), create()]);
     return stop;
   } catch (error) {
     await stop();
