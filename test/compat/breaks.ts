@@ -36,6 +36,36 @@ interface ProgramEdit {
 /** Every intended break since the previous release. Empty this list when a release is added to RELEASES. */
 export const BREAKS: readonly Break[] = [
   { step: 'the event `grpcServedPlainly` is gone', findings: { events: ['process.grpcServedPlainly is gone'] } },
+  {
+    step: 'stop setting `shares_members`, `accepts_leaving` and `lists_keys`',
+    findings: {
+      protocol: [
+        'Previously present field "3" with name "lists_keys" on message "RebalanceRequest" was deleted.',
+        'Previously present field "13" with name "shares_members" on message "Hello" was deleted.',
+        'Previously present field "4" with name "accepts_leaving" on message "WindowQuery" was deleted.',
+      ],
+    },
+  },
+  {
+    step: 'If your scripts run `seqctl cluster jump`',
+    findings: {
+      commands: ['cluster jump is gone'],
+      json: ['ClusterJump is gone'],
+      transcript: [
+        "seqctl cluster jump --yes exits with 0 and prints ClusterJump: error: unknown command 'jump'; " +
+          "there are create, status, can-stop, info, version, level\nsee 'seqctl cluster --help'\n: " +
+          'expected [ +0 ] to include 2',
+      ],
+      events: ['store.jumpWaiting is gone'],
+      protocol: [
+        'Previously present message "AgreeToJumpRequest" was deleted from file.',
+        'Previously present message "AgreeToJumpResponse" was deleted from file.',
+        'Previously present message "WaitingJump" was deleted from file.',
+        'Previously present RPC "AgreeToJump" on service "AdminService" was deleted.',
+        'Previously present field "40" with name "waiting_jump" on message "StoreStatus" was deleted.',
+      ],
+    },
+  },
 ];
 
 /** Returns the source of a frozen program after the upgrade steps. Fails if a step no longer finds its place. */

@@ -58,6 +58,7 @@ export const COMMANDS: readonly string[] = [
   'SEQ.SETTLE $ticket 1',
   'SEQ.STABLE BLOCK 30000 KEY $inbox 0',
   'SEQ.STABLE KEY $inbox 1',
+  'SEQ.STABLE WITHRECENT KEY $inbox 1',
   'SEQ.STABLE KEY $inbox 1000000',
   'SEQ.RESERVE UID $user',
   'SEQ.CANCEL $ticket',
