@@ -1,4 +1,4 @@
-import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { cpSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect } from 'chai';
 import { stringify } from 'yaml';
@@ -56,11 +56,14 @@ describePreviousRelease('a config file of the released program', function (relea
   }
 
   it('keeps the meaning of the example configs', async function () {
-    const deploy = join(released.root, 'deploy');
+    const deploy = join(folder, 'deploy');
+    cpSync(join(released.root, 'deploy'), deploy, { recursive: true });
     const yaml = readdirSync(deploy, { recursive: true, encoding: 'utf8' }).filter((name) => name.endsWith('.yaml'));
     const files = yaml
       .map((name) => join(deploy, name))
       .filter((file) => /^role: (store|alloc|gateway)$/m.test(readFileSync(file, 'utf8')));
+    for (const file of files)
+      writeFileSync(file, readFileSync(file, 'utf8').replace('YOUR-CLUSTER-ID', '3c'.repeat(16)));
     figure(this, `${files.length} files`);
     expect(files).to.have.length.greaterThan(20);
     await expectSame(files);

@@ -19,6 +19,7 @@ const STORE = {
   keySlots: 1_024,
   writeTimeout: '20s',
   raiseBy: 7,
+  jumpRate: 500,
   keepLogEntries: 8,
   awaitAllocs: 9,
   heartbeat: '1ms',

@@ -6,7 +6,7 @@ import type { Port } from './cluster.ts';
 const CALL_LIMIT_MS = 40_000;
 const STABLE_WAIT_MS = 30_000;
 /** Fields that differ from run to run. */
-const CHANCE = new Set(['epoch', 'lastsMs', 'token']);
+const CHANCE = new Set(['epoch', 'lastsMs', 'leftMs', 'token']);
 
 /** The SeqService of a release, from the .proto files that it gave to its users. */
 export function seqServiceOf(root: string): protobuf.Service {
