@@ -68,8 +68,7 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
   });
 
   it('runs released bundles and their data', async () => {
-    await init(released, `--hosts ${MACHINES.map(addressOf).join()}`);
-    await Promise.all(MACHINES.map((machine) => startBundle(machine, released.main)));
+    await createMachines();
     lastSeq = BigInt(await next(released.main));
     await Promise.all(MACHINES.map(stop));
     running.clear();
@@ -93,7 +92,7 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
     await expectNext();
   });
 
-  if (release === PREVIOUS_RELEASE) {
+  if (release.version === '0.11.0')
     it('lets an old copy of a serve directory jump by the time that the release has saved', async () => {
       await serve(released.main);
       await increment();
@@ -104,9 +103,9 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
       expect(Number(await increment())).to.be.within(86_000_000, 87_000_000);
     });
 
+  if (release.version === '0.12.0')
     it('serves after the upgrade of machines that wait for an administrator to agree to a jump', async () => {
-      await init(released, `--hosts ${MACHINES.map(addressOf).join()}`);
-      await Promise.all(MACHINES.map((machine) => startBundle(machine, released.main)));
+      await createMachines();
       await expectNext();
       await Promise.all(MACHINES.map(stop));
       const nextMonth = withDateShift(30 * 86_400_000);
@@ -121,6 +120,7 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
       expect(Number(await next())).to.be.above(2 ** 31);
     });
 
+  if (release === PREVIOUS_RELEASE) {
     it('rolls a serve directory back without a gap if its level is held', async () => {
       await serve(released.main);
       await seqctl(released.main, `cluster level hold --endpoints ${addressOf(1)}`);
@@ -132,8 +132,7 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
     });
 
     it('upgrades released bundles one machine at a time, and rolls them back', async () => {
-      await init(released, `--hosts ${MACHINES.map(addressOf).join()}`);
-      await Promise.all(MACHINES.map((machine) => startBundle(machine, released.main)));
+      await createMachines();
       await expectNext();
       for (const program of [PROGRAM, released.main]) {
         for (const machine of MACHINES) {
@@ -156,6 +155,12 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
       // Two stores have no quorum while one restarts, so the counter may have jumped.
       await expectAbove('a number was repeated after growing');
     });
+  }
+
+  async function createMachines(): Promise<void> {
+    await init(released, `--hosts ${MACHINES.map(addressOf).join()}`);
+    const started = MACHINES.map((machine) => startBundle(machine, released.main));
+    await Promise.all([...started, isAtLeast(release, '0.12.0') && seqctl(released.main, 'cluster create --yes')]);
   }
 
   /** Makes a `serve` node of the release the first machine of a cluster, with the commands of `version`. */

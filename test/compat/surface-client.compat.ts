@@ -21,8 +21,6 @@ const PROGRAMS = ['', '-keys', '-callbacks', '-scopes', '-transactions', '-feeds
 );
 /** The last of them, with the client from the package `seqsvr-client`. */
 const LIGHT_PROGRAM = 'light';
-/** The fields that pages have gained, in JSON that may be quoted. A new field breaks no program. */
-const ADDED_FIELDS = /,\\?"(?:resume\\?":\\?"r[\d.-]+\\?"|partial\\?":(?:true|false))/g;
 /** Arguments for the exported types that cannot be named without any. */
 const TYPE_ARGUMENTS: Readonly<Record<string, string>> = {
   Awaitable: '<object>',
@@ -199,7 +197,7 @@ describePreviousRelease('a program for the released client', function (release) 
       ),
     );
     expect(before, program).to.match(/^same class: true$/m);
-    expect(now!.replaceAll(ADDED_FIELDS, ''), program).to.equal(before);
+    expect(now, program).to.equal(before);
   }
 
   it('prints the same output with the current package as with the released one', async function () {

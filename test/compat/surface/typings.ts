@@ -38,7 +38,7 @@ export function writeTypings(dist: string, into: string, edit?: Edit): void {
   for (const file of found) {
     const whole = OWN[file] ?? readFileSync(join(dist, `${file}.d.ts`), 'utf8');
     const text = comparable(edit?.file === file ? edited(whole, edit) : whole);
-    for (const [, path = ''] of text.matchAll(/(?:\bfrom |\bimport\()['"](\..+?)\.js['"]/g))
+    for (const [, path = ''] of text.matchAll(/(?:\bfrom |\bimport\()['"](\..+?)\.[jt]s['"]/g))
       found.add(join(dirname(file), path));
     const target = join(into, `${file}.d.ts`);
     mkdirSync(dirname(target), { recursive: true });
@@ -53,7 +53,9 @@ export function exportedTypes(dist: string, entry: string): string[] {
   const declared = [...text.matchAll(/^export (?:declare )?(?:type|interface|class) (\w+)/gm)].map(
     ([, name = '']) => name,
   );
-  return [...listed.map((name) => name.trim().replace(/^type /, '')), ...declared].filter((name) => name !== '');
+  return [...listed.map((name) => name.trim().replace(/^type /, '')), ...declared].filter((name) =>
+    /^[A-Z]/.test(name),
+  );
 }
 
 function edited(text: string, { file, from, to }: Edit): string {
