@@ -77,6 +77,12 @@ describe('the age of the data', () => {
     expect([advanced.size, advanced.has(0), advanced.has(1)]).to.deep.equal([ADVANCED_MAX, false, true]);
   });
 
+  it("replays an administrator's agreement to the hash that 0.12.0 has", () => {
+    store.run({ type: 'jump', bump: 0n, mayPassInt32: true, reason: '', atMs: 5 });
+    store.run({ type: 'jump', bump: 7n, mayPassInt32: false, reason: '', atMs: 5 });
+    expect(store.replica.hash).to.equal('2b59c8e2ee38b4284d8d9f049792d303');
+  });
+
   it('is part of a snapshot', () => {
     store.raise(A, raiseOf(3, 1, 10n ** 12n));
     store.run({ type: 'jump', bump: 7n, mayPassInt32: true, reason: '', atMs: FOUNDED_MS + 5 });
