@@ -34,8 +34,6 @@ export interface FinderOptions extends ChoiceOptions {
   readonly timeoutMs: number;
 }
 
-const NO_LEADER = 'no store leads';
-
 /** Discovers the stores of a set from any of its nodes, and calls the leader. */
 export class StoreFinder {
   readonly #options: FinderOptions;
@@ -43,7 +41,8 @@ export class StoreFinder {
   readonly #pool: ChannelPool;
   readonly #clock: Clock;
   readonly #random: Random;
-  #whyNoLeader = NO_LEADER;
+  /** The latest of the searches that found the most stores. Those at the end of a command's time are cut short. */
+  #fullestSearch: readonly SeenStore[] = [];
 
   /** `timeoutMs` starts now and covers all calls made through this finder. */
   constructor(options: FinderOptions) {
@@ -138,23 +137,23 @@ export class StoreFinder {
   }
 
   #timeoutError({ lastError, errors }: CallBudget): SeqError {
-    const cause = lastError ?? new SeqError('UNAVAILABLE', this.#whyNoLeader, { definite: true });
+    const cause = lastError ?? new SeqError('UNAVAILABLE', whyNoLeader(this.#fullestSearch), { definite: true });
     const within = formatDuration(Math.round(this.#options.timeoutMs));
     const message = `not done within ${within}: ${errors.message || cause.message}`;
     return new SeqError('TIMEOUT', message, { definite: true, cause });
   }
 
   /**
-   * Returns `undefined` if there is no leader. After a failed attempt it also does so if no store replies, so that the
-   * leader's earlier error is reported instead of the search's timeout.
+   * Returns `undefined` if there is no leader. After a failed attempt or an earlier answer it also does so if no store
+   * replies, so that the real cause is reported instead of the search's timeout.
    */
   async #leaderAddress(hasFailedBefore: boolean): Promise<string | undefined> {
     try {
       const stores = await this.search();
-      this.#whyNoLeader = whyNoLeader(stores);
+      if (stores.length >= this.#fullestSearch.length) this.#fullestSearch = stores;
       return leaderOf(stores)?.address;
     } catch (error) {
-      if (hasFailedBefore && SeqError.is(error, 'UNAVAILABLE')) return undefined;
+      if ((hasFailedBefore || this.#fullestSearch.length > 0) && SeqError.is(error, 'UNAVAILABLE')) return undefined;
       throw error;
     }
   }
@@ -175,7 +174,7 @@ function whyNoLeader(stores: readonly SeenStore[]): string {
     const fault = storeFaultOf({ own: store });
     return fault?.kind === 'quarantined' || fault?.kind === 'empty' ? `${status.name} ${fault.text}` : [];
   });
-  return [NO_LEADER, ...lost].join('; ');
+  return ['no store leads', ...lost].join('; ');
 }
 
 function storesAmong(answers: readonly NodeAnswer[]): SeenStore[] {

@@ -47,6 +47,27 @@ describe('StoreFinder.callLeader', () => {
       definite: true,
     });
   });
+
+  for (const [emptyCount, reason] of [
+    [1, 'no store leads; s1 has no data'],
+    [2, 'there is no cluster here'],
+  ] as const)
+    it(`names the cause if ${emptyCount} of 2 stores are empty, even if the last searches time out`, async () => {
+      const clock = new VirtualClock();
+      const endMs = clock.nowMs() + 1_000;
+      const endpoints = ['s1:1', 's2:1'];
+      const statusAt = async (address: string): Promise<GetStatusResponse> => {
+        const at = endpoints.indexOf(address);
+        if (clock.nowMs() > endMs - 500 + 250 * at) throw new SeqError('UNAVAILABLE', 'Deadline exceeded');
+        const value = { ...StoreStatus.decode(NOTHING), awaitsCreation: at < emptyCount };
+        return { ...LEADER, name: `s${at + 1}`, role: { $case: 'store', value } };
+      };
+      const channel = ({ address }: { address: string }) => ({ call: () => statusAt(address) }) as unknown as Channel;
+      const pool = new ChannelPool({ clock, wire: { channel } });
+      const finder = new StoreFinder({ random: systemRandom, endpoints, pool, clock, timeoutMs: 1_000 });
+      const sent = errorOf(finder.callLeader(() => expect.fail('no store leads')));
+      expect(String(await whileTimePasses(clock, sent, 2_000))).to.include(reason);
+    });
 });
 
 describe('StoreFinder', () => {
