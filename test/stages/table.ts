@@ -33,8 +33,10 @@ const UNIT: Stage = { name: 'unit', parallel: [...OTHER_UNITS, ...TEXT_UNITS] };
 
 const E2E: Stage = { name: 'e2e', serial: [files('live/e2e')] };
 
+/** The linters use the CPU time that the comparison with the newest release leaves. */
 const CHECK: Stage = {
   name: 'check',
+  serial: [script('compat --short')],
   parallel: [
     files('clients/lint'),
     script('check'),
@@ -59,7 +61,6 @@ const GUARANTEES: Stage = {
     files('live/keys'),
     files('readers/readers'),
     files('security/neighbours/'),
-    script('compat --short'),
   ],
   parallel: [
     files('sim/sim'),
