@@ -135,6 +135,7 @@ END//
 --   leave    the old one                    leaving             left MOVE MARK ROWS
 --   receive  the transaction of the copy    copying CONNECTION  the same ticket
 --   arrive   the same transaction           NULL                arrived MOVE
+--   confirm  the old one                    unchanged           the same ticket, once the new one may become the home
 --   forget   the old one                    left                the same ticket
 --   cancel   the new one, then the old one  left, and NULL      cancelled MOVE
 --
@@ -151,11 +152,12 @@ BEGIN
   DECLARE old_timeout bigint DEFAULT @@innodb_lock_wait_timeout;
   DECLARE form text CHARSET utf8mb4 DEFAULT CASE step
     WHEN 'expect' THEN '' WHEN 'leave' THEN 'expected MOVE' WHEN 'receive' THEN 'left MOVE N N'
-    WHEN 'arrive' THEN 'left MOVE N N' WHEN 'forget' THEN 'arrived MOVE' WHEN 'cancel' THEN '|cancelled MOVE'
+    WHEN 'arrive' THEN 'left MOVE N N' WHEN 'confirm' THEN 'arrived MOVE' WHEN 'forget' THEN 'arrived MOVE'
+    WHEN 'cancel' THEN '|cancelled MOVE'
   END;
   SET ticket = COALESCE(ticket, '');
   CALL _seqsvr_mark_require(form IS NOT NULL,
-    CONCAT('a step is expect, leave, receive, arrive, forget or cancel, got ', QUOTE(step)));
+    CONCAT('a step is expect, leave, receive, arrive, confirm, forget or cancel, got ', QUOTE(step)));
   CALL _seqsvr_mark_require(
     CONCAT(ticket, '.') REGEXP CONCAT('^(', REPLACE(REPLACE(form, 'MOVE', '[0-9a-f-]{36}'), 'N', '[0-9]+'), ')[.]$'),
     CONCAT('step ', step, ' needs the ticket of the step before it, got ', QUOTE(ticket)));
@@ -245,6 +247,8 @@ BEGIN
     -- The old mark keeps out a late writer whose number a cursor has passed in the old database.
     SET mark = GREATEST(mark, CAST(SUBSTRING_INDEX(SUBSTRING_INDEX(ticket, ' ', 3), ' ', -1) AS SIGNED));
     SET state = NULL, ticket = CONCAT('arrived ', move_id);
+  ELSEIF step = 'confirm' AND state IN ('leaving', 'left') AND move_id = given_id THEN
+    DO 0; -- A new database that was restored from a backup has the ticket of an earlier move.
   ELSEIF step = 'forget' AND state IN ('leaving', 'left') AND move_id = given_id THEN
     CALL _seqsvr_mark_delete_rows(feed, literal);
     SET state = 'left';
@@ -342,10 +346,11 @@ CREATE PROCEDURE _seqsvr_mark_protect(
 ) SQL SECURITY INVOKER
 BEGIN
   DECLARE counter_type, seq_type, marked_type, same longtext CHARSET utf8mb4;
-  DECLARE creations, clearing, procedures, script longtext CHARSET utf8mb4;
+  DECLARE creations, guards, clearing, procedures, script longtext CHARSET utf8mb4;
   DECLARE marked_column text CHARSET utf8mb4 DEFAULT 'counter';
   DECLARE table_engine text;
   DECLARE column_count int;
+  DECLARE has_virtual_column bool;
   DECLARE refused text CHARSET utf8mb4;
   SET target = _seqsvr_mark_table(target);
   SET table_engine = (SELECT COALESCE(engine, 'a view') FROM information_schema.tables
@@ -368,6 +373,11 @@ BEGIN
   CALL _seqsvr_mark_require(seq_type = 'decimal(20)', CONCAT('the number column must be an integer, got ', seq_type));
   CALL _seqsvr_mark_require(counter_type REGEXP '^(decimal[(]20[)]|varchar|varbinary|binary|uuid)',
     CONCAT('the counter column must be text, bytes, a uuid or an integer, got ', counter_type));
+  SET has_virtual_column = EXISTS (SELECT 1 FROM information_schema.columns
+    WHERE table_schema = DATABASE() AND table_name = target AND extra LIKE '%VIRTUAL%'
+      AND _seqsvr_mark_quote(column_name) IN (counter_column COLLATE utf8mb4_bin, seq_column));
+  CALL _seqsvr_mark_require(NOT has_virtual_column,
+    'the counter column and the number column must not be virtual: declare them STORED');
   CALL _seqsvr_mark_same(target, counter_column, seq_column, ignored_columns, same);
   IF EXISTS (SELECT 1 FROM information_schema.tables
       WHERE table_schema = DATABASE() AND table_name = CONCAT('seqsvr_marks_', feed)) THEN
@@ -375,11 +385,12 @@ BEGIN
     CALL _seqsvr_mark_require(marked_type = counter_type, _seqsvr_mark_conversion(feed, counter_type));
   END IF;
   CALL _seqsvr_mark_creations(feed, counter_type, creations);
+  CALL _seqsvr_mark_guards(feed, target, guards);
   CALL _seqsvr_mark_clearing(feed, target, clearing);
   CALL _seqsvr_mark_procedures(feed, counter_type, marked_type IS NULL, procedures);
 
   -- LOCK TABLES keeps writers out while a trigger is replaced. The last DELETE forgets renamed and dropped tables.
-  SET script = CONCAT(creations, clearing, "
+  SET script = CONCAT(creations, guards, clearing, "
     DROP TRIGGER IF EXISTS {trigger}_insert//
     CREATE TRIGGER {trigger}_insert AFTER INSERT ON {table} FOR EACH ROW
     IF NOT CAST(@seqsvr_mark_allow AS BINARY) <=> 'relocate' THEN",
@@ -405,6 +416,7 @@ BEGIN
       WHERE table_schema = DATABASE() AND _seqsvr_mark_is_same_table(name, table_name))//", procedures);
   SET script = REPLACE(script, '{audit}', _seqsvr_mark_audit_template());
   SET script = REPLACE(script, '{refusal}', REPLACE(_seqsvr_mark_refusal_template(), '{listed}', 'listed'));
+  SET script = REPLACE(script, '{cascading_keys}', REPLACE(_seqsvr_mark_keys_template(), '{listed}', 'listed'));
   SET script = REPLACE(script, '{reject_moved}', "SIGNAL SQLSTATE '55000' SET MESSAGE_TEXT =
           'the counter has moved or is moving: look its database up again (seqsvr_marks_{feed})'");
   SET script = REPLACE(script, '{lock_writers}', "SELECT COUNT(*) INTO writer_count
@@ -460,15 +472,83 @@ BEGIN
   END IF;
 END//
 
+-- Returns the clauses that select the columns of those foreign keys of {listed} that have an action ON UPDATE.
+DROP FUNCTION IF EXISTS _seqsvr_mark_keys_template//
+CREATE FUNCTION _seqsvr_mark_keys_template()
+  RETURNS text CHARSET utf8mb4 COLLATE utf8mb4_bin DETERMINISTIC RETURN "information_schema.key_column_usage AS own
+        WHERE own.table_schema = DATABASE() AND own.table_name = {listed} AND own.referenced_table_name IS NOT NULL
+          AND own.constraint_name IN (SELECT constraint_name FROM information_schema.referential_constraints
+            WHERE constraint_schema = DATABASE() AND table_name = {listed} AND update_rule REGEXP 'CASCADE|SET')"//
+
+-- Returns the statements that guard the keys to which a table refers with an action ON UPDATE, and drop former guards.
+-- A guard is a trigger on the parent that rejects a change of its key. New ones come first, so no change slips through.
+DROP PROCEDURE IF EXISTS _seqsvr_mark_guards//
+CREATE PROCEDURE _seqsvr_mark_guards(
+  feed text CHARSET utf8mb4, target text CHARSET utf8mb4, OUT script longtext CHARSET utf8mb4
+) SQL SECURITY INVOKER
+BEGIN
+  DECLARE parent, key_column text CHARSET utf8mb4;
+  DECLARE parent_keys CURSOR FOR
+    SELECT DISTINCT referenced_table_name, referenced_column_name FROM information_schema.key_column_usage
+    WHERE table_schema = DATABASE() AND table_name = target AND referenced_table_name IS NOT NULL
+      AND constraint_name IN (SELECT constraint_name FROM information_schema.referential_constraints
+        WHERE constraint_schema = DATABASE() AND table_name = target AND update_rule REGEXP 'CASCADE|SET');
+  SET script = _seqsvr_mark_guard_drops(feed, target);
+  OPEN parent_keys;
+  BEGIN
+    DECLARE EXIT HANDLER FOR NOT FOUND CLOSE parent_keys;
+    LOOP
+      FETCH parent_keys INTO parent, key_column;
+      CALL _seqsvr_mark_require_name(parent);
+      CALL _seqsvr_mark_require_name(key_column);
+      SET key_column = _seqsvr_mark_quote(key_column);
+      SET script = CONCAT("
+    CREATE TRIGGER {trigger}_key_", LEFT(SHA2(UUID(), 256), 16), " BEFORE UPDATE ON ", _seqsvr_mark_quote(parent), "
+    FOR EACH ROW IF NOT CAST(NEW.", key_column, " AS BINARY) <=> CAST(OLD.", key_column, " AS BINARY) THEN
+      SIGNAL SQLSTATE '23514' SET MESSAGE_TEXT = 'this key cannot change, because devices have it (feed {feed})';
+    END IF//", script);
+    END LOOP;
+  END;
+END//
+
+-- Returns the statements that drop a table's guards, and those of the feed's tables that were renamed or dropped.
+DROP FUNCTION IF EXISTS _seqsvr_mark_guard_drops//
+CREATE FUNCTION _seqsvr_mark_guard_drops(feed_name text CHARSET utf8mb4, target text CHARSET utf8mb4)
+  RETURNS longtext CHARSET utf8mb4 COLLATE utf8mb4_bin READS SQL DATA SQL SECURITY INVOKER
+BEGIN
+  DECLARE guard text CHARSET utf8mb4;
+  DECLARE script longtext CHARSET utf8mb4 DEFAULT '';
+  DECLARE guards CURSOR FOR SELECT trigger_name FROM information_schema.triggers
+    WHERE trigger_schema = DATABASE() AND trigger_name REGEXP '^seqsvr_mark_[0-9a-f]{16}_key_'
+      AND LOCATE(CONCAT('(feed ', feed_name, ')'), action_statement) AND NOT EXISTS (
+        SELECT 1 FROM seqsvr_mark_tables JOIN information_schema.tables ON _seqsvr_mark_is_same_table(name, table_name)
+        WHERE feed = feed_name AND table_schema = DATABASE() AND NOT _seqsvr_mark_is_same_table(name, target)
+          AND LOCATE(_seqsvr_mark_trigger(feed_name, name), trigger_name) = 1);
+  DECLARE EXIT HANDLER FOR NOT FOUND RETURN script;
+  OPEN guards;
+  LOOP
+    FETCH guards INTO guard;
+    SET script = CONCAT(script, "\n    DROP TRIGGER IF EXISTS ", guard, "//");
+  END LOOP;
+END//
+
 -- Returns an expression that says why the mark cannot cover the table {listed}, or is NULL.
 -- A foreign key's action fires no trigger, and a lock holds on one server only.
 DROP FUNCTION IF EXISTS _seqsvr_mark_refusal_template//
 CREATE FUNCTION _seqsvr_mark_refusal_template()
   RETURNS text CHARSET utf8mb4 COLLATE utf8mb4_bin DETERMINISTIC RETURN CONCAT("COALESCE(
-      (SELECT CONCAT('foreign key ', MIN(constraint_name), ' changes rows without a new number: use RESTRICT')
+      (SELECT CONCAT('foreign key ', MIN(constraint_name), ' changes rows ON DELETE: use RESTRICT')
         FROM information_schema.referential_constraints
-        WHERE constraint_schema = DATABASE() AND table_name = {listed}
-          AND CONCAT(delete_rule, update_rule) REGEXP 'CASCADE|SET'),
+        WHERE constraint_schema = DATABASE() AND table_name = {listed} AND delete_rule REGEXP 'CASCADE|SET'),
+      /* A guard cannot be in another database, and does not see a key that changes by its own foreign key. */
+      (SELECT CONCAT('foreign key ', MIN(own.constraint_name), ' changes rows ON UPDATE: use RESTRICT')
+        FROM ", _seqsvr_mark_keys_template(), "
+          AND (own.referenced_table_schema <> DATABASE() OR EXISTS (
+            SELECT 1 FROM information_schema.key_column_usage AS above
+              JOIN information_schema.referential_constraints AS actions USING (table_name, constraint_name)
+            WHERE above.table_schema = DATABASE() AND actions.constraint_schema = DATABASE()
+              AND above.table_name = own.referenced_table_name AND above.column_name = own.referenced_column_name
+              AND CONCAT(actions.update_rule, REPLACE(actions.delete_rule, 'CASCADE', '')) REGEXP 'CASCADE|SET'))),
       (SELECT MIN('the mark does not cover several primaries, as in Galera or in a group with several of them')
         FROM ", IF(VERSION() LIKE '%MariaDB%', 'information', 'performance'), "_schema.global_variables
         WHERE (variable_name = 'wsrep_on' AND variable_value = 'ON')
@@ -495,6 +575,11 @@ CREATE FUNCTION _seqsvr_mark_audit_template()
                 WHERE event_object_schema = DATABASE() AND event_object_table = listed
                   AND LOCATE('(seqsvr_marks_{feed})', action_statement)),
             CONCAT('table ', listed, ' has lost its trigger: protect or unprotect it'), {refusal}) INTO refusal;
+          SELECT COALESCE(refusal, CONCAT('foreign key ', MIN(own.constraint_name), ' acts ON UPDATE: repeat protect'))
+            INTO refusal FROM {cascading_keys} AND NOT EXISTS (SELECT 1 FROM information_schema.triggers
+              WHERE event_object_schema = DATABASE() AND event_object_table = own.referenced_table_name
+                AND LOCATE('(feed {feed})', action_statement)
+                AND LOCATE(CONCAT('OLD.`', REPLACE(own.referenced_column_name, '`', '``'), '` '), action_statement));
           IF refusal IS NOT NULL THEN SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = refusal; END IF;
         END LOOP;
       END;
@@ -552,7 +637,7 @@ CREATE PROCEDURE _seqsvr_mark_procedures(
   feed text CHARSET utf8mb4, counter_type text CHARSET utf8mb4, is_new_feed bool, OUT script longtext CHARSET utf8mb4
 ) SQL SECURITY INVOKER
 BEGIN
-  DECLARE revision int DEFAULT 2;
+  DECLARE revision int DEFAULT 3;
   DECLARE place int DEFAULT 0;
   DECLARE name, kind, verb, creation, grants longtext CHARSET utf8mb4;
   DECLARE is_current bool;
@@ -632,6 +717,7 @@ BEGIN
   SET has_other_tables = has_other_tables OR EXISTS (
     SELECT 1 FROM seqsvr_mark_tables JOIN information_schema.tables ON _seqsvr_mark_is_same_table(name, table_name)
       WHERE feed = feed_name AND name <> target AND table_schema = DATABASE());
+  SET drops = CONCAT_WS('', drops, _seqsvr_mark_guard_drops(feed_name, target));
   CALL _seqsvr_mark_output(feed_name, target, CONCAT_WS('', drops, IF(has_other_tables, "", "
     DROP PROCEDURE IF EXISTS seqsvr_mark_raise_{feed}//
     DROP PROCEDURE IF EXISTS seqsvr_mark_try_raise_{feed}//

@@ -42,6 +42,10 @@ BEGIN
   ELSIF counter.name = seq.name OR ARRAY[counter.name, seq.name] && ignored THEN
     RAISE 'the counter column, the number column and the ignored columns must differ';
   END IF;
+  IF EXISTS (SELECT FROM pg_attribute WHERE attrelid = target AND attgenerated = 'v'
+      AND attname IN ((parse_ident(counter.name))[1], (parse_ident(seq.name))[1])) THEN
+    RAISE 'the counter column and the number column must not be virtual: declare them STORED';
+  END IF;
   PERFORM seqsvr_mark._require_covered(feed, target);
 
   -- The marks have the column's type and collation, so two spellings share a mark exactly if they select the same rows.
@@ -113,7 +117,8 @@ CREATE OR REPLACE FUNCTION seqsvr_mark._require_covered(feed text, target regcla
 DECLARE
   child regclass;
 BEGIN
-  IF EXISTS (SELECT FROM pg_subscription_rel WHERE target IN (srrelid, pg_partition_root(srrelid)))
+  IF EXISTS (SELECT FROM pg_subscription_rel JOIN pg_subscription ON pg_subscription.oid = srsubid
+        WHERE subenabled AND target IN (srrelid, pg_partition_root(srrelid)))
       OR EXISTS (SELECT FROM pg_foreign_table WHERE target IN (ftrelid, pg_partition_root(ftrelid)))
       OR EXISTS (SELECT FROM pg_extension WHERE extname IN ('bdr', 'pgactive', 'spock')) THEN
     RAISE 'the mark does not cover several primaries, but another server can write the rows of %', target;
@@ -188,6 +193,11 @@ BEGIN
     WHERE tables.feed = purge.feed AND to_regclass(table_name) = target;
   IF counter IS NULL THEN RAISE 'feed % has no table %: protect it with this file', feed, target; END IF;
   IF id IS NULL OR condition IS NULL THEN RAISE 'the id and the condition must not be NULL'; END IF;
+  IF row_security_active(target) THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = format('row-level security can hide rows of %s: call purge as a role with BYPASSRLS', target),
+      HINT = 'Or delete the rows that the policy shows, after SET LOCAL seqsvr_mark.allow = ''purge''.';
+  END IF;
   -- A foreign key's action runs one trigger deeper, so it stays rejected.
   PERFORM set_config('seqsvr_mark.allow', 'purge at ' || pg_trigger_depth() + 1, TRUE);
   EXECUTE format('DELETE FROM %s WHERE %s %s AND (%s)', target, counter, names->>'is_id', condition) USING id;
@@ -225,6 +235,7 @@ END $$;
 --   leave    the old one                    leaving            left MOVE MARK ROWS
 --   receive  the transaction of the copy    copying XID        the same ticket
 --   arrive   the same transaction           NULL               arrived MOVE
+--   confirm  the old one                    unchanged          the same ticket, once the new one may become the home
 --   forget   the old one                    left               the same ticket
 --   cancel   the new one, then the old one  left, and NULL     cancelled MOVE
 --
@@ -248,7 +259,8 @@ DECLARE
   copying text := 'copying ' || pg_current_xact_id();
   form text := CASE step
     WHEN 'expect' THEN '' WHEN 'leave' THEN 'expected MOVE' WHEN 'receive' THEN 'left MOVE N N'
-    WHEN 'arrive' THEN 'left MOVE N N' WHEN 'forget' THEN 'arrived MOVE' WHEN 'cancel' THEN '|cancelled MOVE'
+    WHEN 'arrive' THEN 'left MOVE N N' WHEN 'confirm' THEN 'arrived MOVE' WHEN 'forget' THEN 'arrived MOVE'
+    WHEN 'cancel' THEN '|cancelled MOVE'
   END;
   mark bigint;
   state text;
@@ -257,7 +269,7 @@ DECLARE
   row_count bigint;
 BEGIN
   IF form IS NULL THEN
-    RAISE 'a step is expect, leave, receive, arrive, forget or cancel, got %', quote_nullable(step);
+    RAISE 'a step is expect, leave, receive, arrive, confirm, forget or cancel, got %', quote_nullable(step);
   ELSIF ticket !~ format('^(%s)$', replace(replace(form, 'MOVE', '[0-9a-f-]{36}'), 'N', '[0-9]+')) THEN
     RAISE 'step % needs the ticket of the step before it, got %', step, quote_literal(ticket);
   ELSIF EXISTS (SELECT FROM seqsvr_mark.tables WHERE tables.feed = _move.feed AND counter_column IS NULL) THEN
@@ -292,6 +304,8 @@ BEGIN
     END IF;
     -- The old mark keeps out a late writer whose number a cursor has passed in the old database.
     SELECT NULL, GREATEST(mark, given[3]::bigint), 'arrived ' || move_id INTO state, mark, ticket;
+  ELSIF step = 'confirm' AND state IN ('leaving', 'left') AND move_id = given[2] THEN
+    NULL; -- A new database that was restored from a backup has the ticket of an earlier move.
   ELSIF step = 'forget' AND state IN ('leaving', 'left') AND move_id = given[2] THEN
     CALL seqsvr_mark._delete_rows(feed, id);
     state := 'left';
@@ -382,6 +396,8 @@ BEGIN
         -- An update that moves a row to another partition deletes it right after its BEFORE UPDATE trigger.
         IF TG_OP = 'DELETE' THEN
           IF current_setting('seqsvr_mark.updating', TRUE) = concat(TG_RELID, OLD.ctid) THEN RETURN OLD; END IF;
+        ELSIF seqsvr_mark._is_empty(TG_RELID) THEN
+          RETURN NULL;
         END IF;
         RAISE check_violation USING MESSAGE =
           'devices would keep a deleted row: leave a tombstone, or call purge (seqsvr_mark.marks_{feed})';
@@ -456,6 +472,17 @@ BEGIN
     CALL seqsvr_mark._run(names || jsonb_build_object('table', member::text),
       'CREATE TRIGGER seqsvr_keep_{feed} BEFORE TRUNCATE ON {table} EXECUTE FUNCTION {check}()');
   END LOOP;
+END $$;
+
+-- Whether a locked table certainly has no row. If an old snapshot or a policy could hide one, only its size counts.
+CREATE OR REPLACE FUNCTION seqsvr_mark._is_empty(target regclass, OUT is_empty bool) LANGUAGE plpgsql AS $$
+BEGIN
+  IF current_setting('transaction_isolation') = 'read committed' AND NOT row_security_active(target) THEN
+    EXECUTE format('SELECT NOT EXISTS (SELECT FROM %s)', target) INTO is_empty;
+  ELSE
+    SELECT max(pg_relation_size(member)) = 0 INTO is_empty
+      FROM (SELECT target UNION SELECT relid FROM pg_partition_tree(target)) AS family (member);
+  END IF;
 END $$;
 
 CREATE OR REPLACE FUNCTION seqsvr_mark._reject_moved(feed text, id text, state text) RETURNS void

@@ -17,7 +17,7 @@ export function describeAllRules(product: Product, version?: string): void {
     describeSetup(product, current);
     describeRules(product, current);
     describeTryRaise(product, current);
-    describeCoverage(product, current);
+    describeCoverage(product, current, version);
     describeHolders(product, current);
     describeMoves(product, current);
     describeMigrations(product, current);

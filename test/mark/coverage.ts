@@ -6,8 +6,10 @@ const UNUSUAL_NAMES = 'loop|new|state|a b|o\'brien|a"b|a`b|a,b|100%s|a?|a;b|--|/
 const REFUSED_BY_POSTGRES = ['$body$'];
 const REFUSED_BY_INNODB = ['{seq}', '{table}', 'a\\', 'a//\nb', '(seqsvr_marks_shops)'];
 
+const roleOf = ({ address }: Database) => `owner_of_${address.database}`;
+
 /** Tests that the mark covers or refuses each way in which a device could miss a change. */
-export function describeCoverage(product: Product, current: () => Database): void {
+export function describeCoverage(product: Product, current: () => Database, version?: string): void {
   const isPostgres = product === 'PostgreSQL';
   const allow = (value: string) => `SET ${isPostgres ? 'seqsvr_mark.allow' : '@seqsvr_mark_allow'} = '${value}'`;
   let database: Database;
@@ -91,6 +93,18 @@ export function describeCoverage(product: Product, current: () => Database): voi
       }
     });
 
+    // The system's PostgreSQL is too old for virtual columns.
+    if (!isPostgres || version !== undefined)
+      it('refuses a virtual column as the counter or the number', async () => {
+        await admin.query(
+          `CREATE TABLE notes (owner bigint, seq bigint, copied bigint GENERATED ALWAYS AS (owner) VIRTUAL)`,
+        );
+        const table = { feed: 'notes', table: 'notes' };
+        for (const columns of [{ counter: 'copied' }, { counter: 'owner', seq: 'copied' }])
+          expect(await database.protect({ ...table, ...columns }).catch(String)).to.include('must not be virtual');
+        expect(await database.protect({ ...table, counter: 'owner' })).to.equal('');
+      });
+
     it('covers a table and columns of any name, or refuses the name', async () => {
       const mark = isPostgres ? '"' : '`';
       const quote = (name: string) => `${mark}${name.replaceAll(mark, mark + mark)}${mark}`;
@@ -125,6 +139,28 @@ export function describeCoverage(product: Product, current: () => Database): voi
         expect(await tryQuery('DELETE FROM bodies')).to.equal(state);
       }
       expect(await tryQuery('TRUNCATE bodies CASCADE')).to.equal('23514');
+    });
+
+    it('allows TRUNCATE of an empty table, unless a snapshot or a policy hides its rows', async () => {
+      await admin.query("CALL seqsvr_mark.purge('inboxes', 'messages', 'ada', 'TRUE')");
+      expect(await tryQuery('TRUNCATE messages')).to.equal('ok');
+      const old = database.connect();
+      await old.query('BEGIN ISOLATION LEVEL REPEATABLE READ; TRUNCATE messages; COMMIT');
+      await old.query('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1');
+      await insert(admin, 101);
+      expect(await outcomeOf(old.query('TRUNCATE messages'))).to.equal('23514');
+      await old.query('ROLLBACK');
+      const owner = await ownerUnderPolicy();
+      expect(await outcomeOf(owner.query('TRUNCATE messages'))).to.equal('23514');
+    });
+
+    it('refuses a purge from which a policy could hide rows', async () => {
+      const owner = await ownerUnderPolicy();
+      const purge = "CALL seqsvr_mark.purge('inboxes', 'messages', 'ada', 'TRUE')";
+      expect(await owner.query(purge).catch(String)).to.include('call purge as a role with BYPASSRLS');
+      await owner.query('RESET ROLE').then(() => owner.query(`ALTER ROLE ${roleOf(database)} BYPASSRLS`));
+      await owner.query(`SET ROLE ${roleOf(database)}`).then(() => owner.query(purge));
+      expect(await admin.query('SELECT FROM messages')).to.have.length(0);
     });
 
     it('does not let a purge cascade to rows that it did not name', async () => {
@@ -169,23 +205,64 @@ export function describeCoverage(product: Product, current: () => Database): voi
     });
   }
 
+  /** Returns a session of a role that owns the table and its trigger, and from which a policy hides every row. */
+  async function ownerUnderPolicy(): Promise<SqlPool> {
+    const [role, session] = [roleOf(database), database.connect()];
+    const [trigger] = await admin.query("SELECT tgfoid::regproc::text FROM pg_trigger WHERE tgname ~ '^seqsvr_keep'");
+    await admin.query(`CREATE ROLE ${role}; GRANT USAGE ON SCHEMA seqsvr_mark TO ${role};
+      GRANT ALL ON ALL TABLES IN SCHEMA seqsvr_mark TO ${role}; ALTER FUNCTION ${trigger!['tgfoid']} OWNER TO ${role};
+      ALTER TABLE messages OWNER TO ${role}, ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY`);
+    await session.query(`SET ROLE ${role}`);
+    return session;
+  }
+
   function describeInnoDb(): void {
     it('rejects a REPLACE that deletes a row', async () => {
       expect(await tryQuery("REPLACE messages (inbox, id, seq) VALUES ('ada', 'id-1', 101)")).to.equal('23514');
     });
 
-    it('refuses a foreign key with an action, also one that is added later', async () => {
+    it('refuses a foreign key with an action on deletion, also one that is added later', async () => {
       await admin.query('CREATE TABLE users (id int PRIMARY KEY)');
-      for (const action of ['DELETE CASCADE', 'DELETE SET NULL', 'UPDATE CASCADE', 'DELETE RESTRICT']) {
+      for (const action of ['DELETE CASCADE', 'DELETE SET NULL', 'DELETE RESTRICT']) {
         await admin.query(
           `ALTER TABLE messages ADD CONSTRAINT own FOREIGN KEY (views) REFERENCES users (id) ON ${action}`,
         );
         const outputs = [await raiseAnew(), await database.protect().catch(String)];
         if (action === 'DELETE RESTRICT') expect(outputs).to.deep.equal(['200', '']);
-        else
-          for (const output of outputs) expect(output).to.include('foreign key own changes rows without a new number');
+        else for (const output of outputs) expect(output).to.include('foreign key own changes rows ON DELETE');
         await admin.query('ALTER TABLE messages DROP FOREIGN KEY own');
       }
+    });
+
+    it("covers a foreign key with an action on update, by rejecting a change of the parent's key", async () => {
+      await admin.query(`CREATE TABLE users (name varchar(9) PRIMARY KEY, age int); INSERT INTO users VALUES ('ada', 1);
+        ALTER TABLE messages ADD sender varchar(9) DEFAULT 'ada'`);
+      await admin.query(
+        'ALTER TABLE messages ADD CONSTRAINT own FOREIGN KEY (sender) REFERENCES users (name) ON UPDATE CASCADE',
+      );
+      expect(await raiseAnew()).to.include('foreign key own acts ON UPDATE: repeat protect');
+      for (let run = 0; run < 2; run++) await database.protect();
+      expect(await raiseAnew()).to.equal('200');
+      for (const name of ['bob', 'ADA']) expect(await tryQuery(`UPDATE users SET name = '${name}'`)).to.equal('23514');
+      expect(await tryQuery('UPDATE users SET age = 2')).to.equal('ok');
+      expect(await admin.query("SHOW TRIGGERS LIKE 'users'")).to.have.length(1);
+
+      await admin.query('RENAME TABLE messages TO notes; ALTER TABLE users RENAME COLUMN name TO login');
+      await database.protect({ table: 'notes' });
+      expect([await raiseAnew(), await tryQuery('UPDATE users SET age = 3')]).to.deep.equal(['200', 'ok']);
+      await database.createTable('receipts').then(() => database.protect({ table: 'receipts' }));
+      expect(await tryQuery("UPDATE users SET login = 'bob'"), 'another table keeps the guard').to.equal('23514');
+      await database.unprotect('notes');
+      expect(await tryQuery("UPDATE users SET login = 'bob'")).to.equal('ok');
+    });
+
+    it('refuses an action on update if another foreign key can change the parent', async () => {
+      await admin.query(`CREATE TABLE users (id int PRIMARY KEY); CREATE TABLE profiles (id int PRIMARY KEY);
+        ALTER TABLE messages ADD CONSTRAINT own FOREIGN KEY (views) REFERENCES profiles (id) ON UPDATE CASCADE`);
+      await database.protect();
+      await admin.query('ALTER TABLE profiles ADD FOREIGN KEY (id) REFERENCES users (id) ON UPDATE CASCADE');
+      for (const output of [await raiseAnew(), await database.protect().catch(String)])
+        expect(output).to.include('foreign key own changes rows ON UPDATE: use RESTRICT');
     });
 
     it('refuses to raise while a recreated table lacks its triggers', async () => {

@@ -12,6 +12,7 @@ const WAITS_AFTER_MS = 500;
 /** Tests the steps of a move. Ada begins in the old database, with three rows in two tables and her mark at 100. */
 export function describeMoves(product: Product, current: () => Database): void {
   const isPostgres = product === 'PostgreSQL';
+  const marks = isPostgres ? 'seqsvr_mark.marks_inboxes' : 'seqsvr_marks_inboxes';
   const serves = `seqsvr_mark${isPostgres ? '.' : '_'}serves_inboxes(?)`;
 
   describe('a move', () => {
@@ -135,6 +136,22 @@ export function describeMoves(product: Product, current: () => Database): void {
       expect(await failure(fresh, 'cancel', '')).to.include('does not fit');
     });
 
+    it('is not confirmed for the copy of an earlier move, and succeeds once that is discarded', async () => {
+      await move(old, fresh);
+      const [{ move_id: earlier } = {}] = await fresh.admin.query(`SELECT move_id FROM ${marks}`);
+      await move(fresh, old);
+      // This is what a restore from before the second move leaves.
+      await fresh.admin.query(`UPDATE ${marks} SET state = NULL, move_id = ?`, earlier as string);
+      await insert(fresh.admin, 101);
+      expect(await move(old, fresh).catch(String)).to.match(/step confirm does not fit/);
+
+      const discarded = '0'.repeat(36);
+      await moveStep(fresh.admin, 'leave', `expected ${discarded}`);
+      await moveStep(fresh.admin, 'forget', `arrived ${discarded}`);
+      await move(old, fresh);
+      expect(await idsIn(fresh)).to.equal('ada id-1, ada id-2');
+    });
+
     it('does not begin if it would delete the rows of a table outside the feed', async () => {
       await old.createTable('files');
       await old.admin.query(
@@ -197,7 +214,7 @@ export function describeMoves(product: Product, current: () => Database): void {
 async function move(from: Database, to: Database): Promise<void> {
   let ticket = await moveStep(to.admin, 'expect', '');
   if (ticket.startsWith('expected')) ticket = await arrive(from, to, await moveStep(from.admin, 'leave', ticket));
-  await moveStep(from.admin, 'forget', ticket);
+  await moveStep(from.admin, 'forget', await moveStep(from.admin, 'confirm', ticket));
 }
 
 async function leave(from: Database, to: Database): Promise<string> {

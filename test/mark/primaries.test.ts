@@ -40,16 +40,20 @@ describe('protect with several primaries', function () {
     });
   });
 
-  it('refuses a table of PostgreSQL that receives rows by logical replication', async function () {
+  it('refuses a table of PostgreSQL only while it receives rows by logical replication', async function () {
     await withDatabase(this, { product: 'PostgreSQL' }, async (database) => {
       const { admin, address } = database;
       await admin.query('CREATE PUBLICATION peer FOR TABLE messages');
       expect(await database.protect()).to.equal('');
       await admin.query(`CREATE SUBSCRIPTION peer
         CONNECTION 'host=127.0.0.1 port=${address.port} user=${address.user} dbname=${address.database}'
-        PUBLICATION peer WITH (slot_name = NONE, enabled = false, create_slot = false, copy_data = false)`);
+        PUBLICATION peer WITH (create_slot = false, copy_data = false)`);
       const outputs = await protectAndRaise(database);
+      await admin.query('ALTER SUBSCRIPTION peer DISABLE');
+      const disabled = await protectAndRaise(database);
+      await admin.query('ALTER SUBSCRIPTION peer SET (slot_name = NONE)');
       await admin.query('DROP SUBSCRIPTION peer');
+      expect(disabled).to.deep.equal(['', '1']);
       for (const output of outputs) expect(output).to.include(REFUSAL);
     });
   });

@@ -82,6 +82,14 @@ export function describeSetup(product: Product, current: () => Database): void {
     expect(await raise(sender, 200).catch(String)).to.include('denied');
     expect(await tryRaise(sender, '[["ada","200"]]').catch(String)).to.include('denied');
 
+    await admin.query(isPostgres ? 'GRANT pg_read_all_stats TO migrator' : 'GRANT PROCESS ON *.* TO migrator');
+    await sender.transaction(async (db) => {
+      await insert(db, 500);
+      const call = isPostgres ? "SELECT * FROM seqsvr_mark.holders('ada')" : "CALL seqsvr_mark_holders('ada')";
+      const [holder] = (await database.connect({ user: 'migrator' }).query(call)).flat();
+      expect(holder!['open_for'], "the mark's owner sees a writer").not.to.equal(null);
+    });
+
     await database.install();
     await database.protect();
     expect(await outcomeOf(insert(sender, 100)), 'a second run keeps the marks').to.equal('40001');

@@ -66,7 +66,7 @@ export function describeUnderLoad(product: Product, current: () => Database): vo
       expect(device.messages.size, violation('rows were missed')).to.equal(401);
     });
 
-    for (const version of ['0.7.0', '0.8.0', '0.11.0'])
+    for (const version of ['0.7.0', '0.8.0', '0.11.0', '0.12.0'])
       it(`upgrades from ${version} with all rows and grants, also if its file runs again`, async function () {
         const database = current();
         const { admin, isPostgres } = database;
@@ -183,6 +183,6 @@ async function releasedFile(test: Mocha.Context, { isPostgres }: Database, relea
 /** Counts the readers' procedures that are newer than release 0.11.0. */
 async function revisedCount({ admin }: Database): Promise<number> {
   const sql = `SELECT 1 FROM information_schema.routines
-    WHERE routine_schema = DATABASE() AND routine_type = 'PROCEDURE' AND routine_comment LIKE '%revision 2'`;
+    WHERE routine_schema = DATABASE() AND routine_type = 'PROCEDURE' AND routine_comment LIKE '%revision 3'`;
   return (await admin.query(sql)).length;
 }
