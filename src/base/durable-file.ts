@@ -166,8 +166,12 @@ function pauseMsIfBusy(error: unknown, attempt: number): number {
 }
 
 async function syncPath(path: string): Promise<void> {
-  await using handle = await open(path, flagsForSync());
-  await syncFile(handle);
+  const handle = await open(path, flagsForSync());
+  try {
+    await syncFile(handle);
+  } finally {
+    await handle.close();
+  }
 }
 
 function syncDirectorySync(path: string): void {

@@ -52,10 +52,14 @@ export class SyncProbe {
 
 /** New timestamps give the file system something to write, and need no free space. */
 async function touchAndSync(path: string, flags: 'a' | 'r+', unixSeconds: number): Promise<void> {
-  await using file = await open(path, flags);
-  // Only the file's owner may set its timestamps. The sync is still worth trying without them.
-  await file.utimes(unixSeconds, unixSeconds).catch((error: unknown) => {
-    if (!hasCode(error, 'EPERM')) throw error;
-  });
-  await syncFile(file);
+  const file = await open(path, flags);
+  try {
+    // Only the file's owner may set its timestamps. The sync is still worth trying without them.
+    await file.utimes(unixSeconds, unixSeconds).catch((error: unknown) => {
+      if (!hasCode(error, 'EPERM')) throw error;
+    });
+    await syncFile(file);
+  } finally {
+    await file.close();
+  }
 }

@@ -19,7 +19,7 @@ export interface Block {
  */
 export const EXCERPT = /^<!-- excerpt: (\S+) -->\n```\w+\n(.*?)\n```$/gms;
 
-const NOT_RUN = /^<!-- not run: (.+) -->$/;
+const NOT_RUN = /^ *<!-- not run: (.+) -->$/;
 const NONE_RUN = /^<!-- none run: (.+) -->$/m;
 
 /** Returns every fenced block of a page. Throws if a block has no closing fence. */

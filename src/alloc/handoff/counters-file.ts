@@ -55,8 +55,9 @@ export class CountersFile implements SavedCounters {
     uidCountOf,
   }: Parameters<SavedCounters['load']>[0]): Promise<readonly SealedSection[] | { readonly refused: string }> {
     const path = join(this.#folder, FILE);
+    let file: FileHandle | undefined;
     try {
-      await using file = await open(path, 'r');
+      file = await open(path, 'r');
       const end = (await file.stat()).size - SHA_BYTES;
       if (!(await hasValidChecksum(file, end))) return { refused: `${path} is damaged or truncated` };
       const head = Buffer.from(this.#header(clusterId));
@@ -65,6 +66,8 @@ export class CountersFile implements SavedCounters {
       return await readRecords(file, { start: head.length, end, uidCountOf });
     } catch (error) {
       return hasCode(error, 'ENOENT') ? [] : { refused: `${path} cannot be read: ${messageOf(error)}` };
+    } finally {
+      await file?.close();
     }
   }
 

@@ -215,18 +215,22 @@ export class SnapshotWriter {
 
 /** Refuses any other kind of file BEFORE it is loaded. */
 async function readWhole(path: string): Promise<Buffer> {
-  await using file = await openForReading(path);
-  const stats = await file.stat();
-  if (!stats.isFile()) throw new SeqError('INVALID_ARGUMENT', `${path} is not a file`);
-  if (stats.size > FILE_BYTES_MAX)
-    throw new SeqError(
-      'INVALID_ARGUMENT',
-      `${path} has ${stats.size} bytes, a snapshot must have at most ${FILE_BYTES_MAX}`,
-    );
-  const { buffer, bytesRead } = await file.read(Buffer.alloc(MAGIC.length), { position: 0 });
-  if (!buffer.subarray(0, bytesRead).equals(MAGIC))
-    throw new SeqError('INVALID_ARGUMENT', `${path} is not a seqsvr snapshot`);
-  return await file.readFile();
+  const file = await openForReading(path);
+  try {
+    const stats = await file.stat();
+    if (!stats.isFile()) throw new SeqError('INVALID_ARGUMENT', `${path} is not a file`);
+    if (stats.size > FILE_BYTES_MAX)
+      throw new SeqError(
+        'INVALID_ARGUMENT',
+        `${path} has ${stats.size} bytes, a snapshot must have at most ${FILE_BYTES_MAX}`,
+      );
+    const { buffer, bytesRead } = await file.read(Buffer.alloc(MAGIC.length), { position: 0 });
+    if (!buffer.subarray(0, bytesRead).equals(MAGIC))
+      throw new SeqError('INVALID_ARGUMENT', `${path} is not a seqsvr snapshot`);
+    return await file.readFile();
+  } finally {
+    await file.close();
+  }
 }
 
 /** Throws INVALID_ARGUMENT if the file is missing. Another backup schedule can prune it at any moment. */
