@@ -1,18 +1,14 @@
 package seqsvr;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
-import static java.util.concurrent.CompletableFuture.completedFuture;
-import static seqsvr.FeedRuntime.errorOf;
 
 import java.math.BigInteger;
 import java.util.ArrayList;
 import java.util.Collections;
+import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ExecutionException;
 import java.util.concurrent.ThreadLocalRandom;
-import java.util.function.Supplier;
 import seqsvr.Owners.Answer;
 import seqsvr.Owners.Question;
 import seqsvr.SyncManyResult.IdFailure;
@@ -49,9 +45,7 @@ final class BatchPoll<Id, Row> {
 
   private final Feed<Id, Row> feed;
   private final FeedRuntime<Row> runtime;
-
-  /** It fails when the feed is closed, and is cancelled when the call returns. */
-  private final CompletableFuture<Void> ended = new CompletableFuture<>();
+  private final Waiter waiter = new Waiter();
 
   /** Their cursors can move, now that their marks are raised. */
   private final List<Poll<Id, Row>> movable = new ArrayList<>();
@@ -77,16 +71,16 @@ final class BatchPoll<Id, Row> {
     List<Map.Entry<? extends Id, ?>> all = new ArrayList<>(cursors.entrySet());
     // With a fixed start, busy ids at the front would fill every call.
     Collections.rotate(all, ThreadLocalRandom.current().nextInt(Math.max(1, all.size())));
+    runtime.waiting.add(waiter); // From here on, close() ends the call.
     try {
-      // From here on, close() ends the call.
-      onLoop(() -> completedFuture(runtime.waiting.add(ended)));
+      runtime.checkOpen();
       boolean hasRest = askAndRaise(all);
       Reads<Id, Row> reads = read(select());
       boolean isPartial = hasRest || reads.hasRest();
       return new SyncManyResult<>(reads.pages(), errors, isPartial && reads.hasMoved(), isPartial);
     } finally {
-      ended.cancel(false);
-      runtime.loop.execute(() -> runtime.waiting.remove(ended));
+      waiter.leaveCrowd();
+      runtime.waiting.remove(waiter);
     }
   }
 
@@ -117,18 +111,19 @@ final class BatchPoll<Id, Row> {
    */
   private List<Poll<Id, Row>> ask(List<Map.Entry<? extends Id, ?>> group)
       throws InterruptedException {
+    waiter.leaveCrowd(); // The application's function for counters may block.
     var polls = new ArrayList<Poll<Id, Row>>();
     var questions = new ArrayList<Question>();
     for (var entry : group) {
       try {
-        var poll = new Poll<Id, Row>(feed, entry.getKey(), entry.getValue(), 0);
+        var poll = new Poll<Id, Row>(feed, entry.getKey(), entry.getValue(), 0, waiter);
         questions.add(new Question(canonical(poll.counter), poll.paging.cursor));
         polls.add(poll);
       } catch (RuntimeException error) {
         errors.add(new IdFailure<>(entry.getKey(), error));
       }
     }
-    Map<Question, Answer> answers = onLoop(() -> runtime.owners.askAll(questions, ended));
+    Map<Question, Answer> answers = runtime.owners.askAll(questions, waiter);
     var withNews = new ArrayList<Poll<Id, Row>>();
     for (int at = 0; at < polls.size(); at++) {
       var poll = polls.get(at);
@@ -146,25 +141,29 @@ final class BatchPoll<Id, Row> {
     return null;
   }
 
-  /** The raises begin in one step of the event loop, so they share a call. */
+  /** Queues all raises before it awaits the first, so they share a call. */
   private void raise(List<Poll<Id, Row>> polls) throws InterruptedException {
-    var raises = onLoop(() -> completedFuture(polls.stream().map(Poll::raiseOnce).toList()));
-    var raised = new ArrayList<Poll<Id, Row>>();
-    for (int at = 0; at < polls.size(); at++) {
-      var poll = polls.get(at);
+    int errorCount = errors.size();
+    var raises = new LinkedHashMap<Poll<Id, Row>, Raises.Raise>();
+    for (var poll : polls) {
       try {
-        await(raises.get(at));
-        raised.add(poll);
+        raises.put(poll, poll.queueRaise());
       } catch (RuntimeException error) {
         fail(poll, error);
-        failedRaiseCount += 1;
       }
     }
-    var lists = onLoop(() -> completedFuture(raised.stream().map(this::listOf).toList()));
-    for (int at = 0; at < raised.size(); at++) lists.get(at).add(raised.get(at));
+    for (var poll : raises.keySet()) {
+      try {
+        poll.awaitRaise(raises.get(poll));
+        poll.leaveMark();
+        listOf(poll).add(poll);
+      } catch (RuntimeException error) {
+        fail(poll, error);
+      }
+    }
+    failedRaiseCount += errors.size() - errorCount;
   }
 
-  /** Call it on the event loop. */
   private List<Poll<Id, Row>> listOf(Poll<Id, Row> poll) {
     if (!poll.canMove()) return unmoved;
     long cursor = poll.paging.cursor;
@@ -174,15 +173,14 @@ final class BatchPoll<Id, Row> {
   }
 
   /** Returns the polls that are worth a query, beginning with those whose cursors can move. */
-  private List<Poll<Id, Row>> select() throws InterruptedException {
+  private List<Poll<Id, Row>> select() {
     var selected = new ArrayList<>(movable);
     selected.addAll(uncertain);
     for (var poll : unmoved)
       if (poll.canMove() || (poll.paging.isEarly && !poll.isIdle())) selected.add(poll);
     if (!selected.isEmpty()) return selected;
     var sample = unmoved.stream().filter(Poll::isIdle).limit(1).toList();
-    if (sample.isEmpty()) return sample;
-    return onLoop(() -> completedFuture(runtime.check.takeSample() ? sample : selected));
+    return !sample.isEmpty() && runtime.check.takeSample() ? sample : List.of();
   }
 
   /** Reads one id at a time, because unshared reads run on this thread. */
@@ -199,9 +197,8 @@ final class BatchPoll<Id, Row> {
       if (usual.isUsedUp() || end.hasPassed()) return new Reads<>(pages, hasMoved, true);
       var poll = selected.get(at);
       Allowance used = usual;
-      endWithCall(poll.ended);
       try {
-        Feed.Page<Row> page = poll.readOnce();
+        Feed.Page<Row> page = poll.read(false);
         if (at < hopefulCount && !poll.hasMoved()) used = stopped;
         boolean hasRows = !page.rows().isEmpty();
         boolean isLeftOut = hasRows && used.isUsedUp();
@@ -220,32 +217,8 @@ final class BatchPoll<Id, Row> {
   }
 
   private void fail(Poll<Id, Row> poll, RuntimeException error) {
-    checkOpen();
-    errors.add(new IdFailure<>(poll.id, error));
-  }
-
-  /** Begins a step on the event loop, and waits for its result. */
-  private <T> T onLoop(Supplier<CompletableFuture<T>> step) throws InterruptedException {
-    T result = await(CompletableFuture.supplyAsync(step, runtime.loop).thenCompose(it -> it));
-    checkOpen();
-    return result;
-  }
-
-  private <T> T await(CompletableFuture<T> step) throws InterruptedException {
-    endWithCall(step);
-    try {
-      return step.get();
-    } catch (ExecutionException error) {
-      throw errorOf(error);
-    }
-  }
-
-  private void endWithCall(CompletableFuture<?> step) {
-    ended.whenComplete((_, error) -> step.completeExceptionally(error));
-  }
-
-  private void checkOpen() {
-    if (runtime.isClosed) throw FeedRuntime.closed();
+    runtime.checkOpen();
+    errors.add(new IdFailure<>(poll.id, Errors.naming(poll.key, error)));
   }
 
   private static boolean isOutage(Answer answer) {

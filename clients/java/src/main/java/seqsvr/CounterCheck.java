@@ -15,7 +15,7 @@ final class CounterCheck {
   private Deadline nextSample = Deadline.inMs(0);
 
   /** Returns true if this idle poll must read. Rows above their counter would never be seen. */
-  boolean takeSample() {
+  synchronized boolean takeSample() {
     if (!nextSample.hasPassed()) return false;
     nextSample = Deadline.inMs(SAMPLE_EVERY_MS);
     return true;

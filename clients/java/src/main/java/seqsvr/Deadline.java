@@ -15,6 +15,12 @@ record Deadline(long atNs) {
     return new Deadline(System.nanoTime() + MILLISECONDS.toNanos(ms));
   }
 
+  /** Null stands for no deadline. */
+  static Deadline earlier(Deadline one, Deadline other) {
+    if (one == null || other == null) return one == null ? other : one;
+    return one.atNs - other.atNs < 0 ? one : other;
+  }
+
   long leftNs() {
     return Math.max(0, atNs - System.nanoTime());
   }

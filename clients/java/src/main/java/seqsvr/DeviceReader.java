@@ -1,19 +1,18 @@
 package seqsvr;
 
-import static java.util.concurrent.CompletableFuture.completedFuture;
-import static java.util.concurrent.CompletableFuture.supplyAsync;
-
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.Executor;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Consumer;
+import java.util.function.Supplier;
 import java.util.function.UnaryOperator;
+import seqsvr.CallbackQueue.SharingKey;
 import seqsvr.Gaps.Gap;
 import seqsvr.Stability.Recent;
 
 /**
- * The steps of one sync, one follow or one id of syncMany, which run on the event loop. A device
- * learns the stable number and the recent numbers, THEN raises the mark, and THEN reads.
+ * The steps of one sync, one follow or one id of syncMany, which run on one thread. A device learns
+ * the stable number and the recent numbers, THEN raises the mark, and THEN reads.
  */
 abstract class DeviceReader<Id, Row> {
   /**
@@ -39,11 +38,13 @@ abstract class DeviceReader<Id, Row> {
   /** A subscription keeps the process alive unless a daemon thread has begun it. */
   final boolean isCallerDaemon = Thread.currentThread().isDaemon();
 
-  /** The page of a sync, or the error that has ended the device. Any thread may complete it. */
-  final CompletableFuture<Feed.Page<Row>> ended = new CompletableFuture<>();
+  final Waiter waiter;
 
-  /** It completes when something has happened since the last raise began. */
-  CompletableFuture<Void> due = new CompletableFuture<>();
+  /** Has only the newest answer of the subscription, so a slow device costs no memory. */
+  final AtomicReference<Stability> news = new AtomicReference<>();
+
+  /** Whether something has happened since the last raise began. A busy mark also sets it. */
+  volatile boolean isDue;
 
   /** The counter's highest number, as far as this device has heard. */
   long latest;
@@ -67,20 +68,16 @@ abstract class DeviceReader<Id, Row> {
   private Deadline gapDue;
 
   private Deadline nextFullScan = Deadline.inMs(0);
-  private final Runnable wake = () -> due.complete(null);
-  private CompletableFuture<?> awaited;
-  private boolean isListening;
-  private Reading reading;
+  private volatile boolean isListening;
 
-  /** Runs {@code query} in the caller's context. */
+  /** Runs {@code query} in the caller's context. It is null if reads run on the caller's thread. */
   private Runnable queryInContext;
 
   private Runnable query;
+  private boolean awaitsOverrun;
 
-  /** Says how a device's unshared reads run. */
-  record Reading(Executor executor, UnaryOperator<Runnable> context, boolean awaitsOverrun) {}
-
-  DeviceReader(Feed<Id, Row> feed, Id id, Object cursor) {
+  DeviceReader(Feed<Id, Row> feed, Id id, Object cursor, Waiter waiter) {
+    this.waiter = waiter;
     this.feed = feed;
     this.id = feed.isShared ? copyOf(id) : id;
     position = Position.parse(cursor);
@@ -93,42 +90,17 @@ abstract class DeviceReader<Id, Row> {
     safe = paging.cursor;
   }
 
-  /** Call it on the caller's thread, whose context it captures. */
-  final void start(Reading reading, Runnable firstStep) {
-    this.reading = reading;
-    if (!isShared) queryInContext = reading.context.apply(() -> query.run());
-    runtime.loop.execute(() -> await(completedFuture(null), _ -> firstStep.run()));
-    ended.whenCompleteAsync((page, error) -> leave(error), runtime.loop);
+  /**
+   * Gives each unshared read a new thread. Call it on the caller's thread, whose context it
+   * captures. Without {@code awaitsOverrun}, a read fails at the feed's timeout.
+   */
+  final void readInBackground(UnaryOperator<Runnable> context, boolean awaitsOverrun) {
+    this.awaitsOverrun = awaitsOverrun;
+    if (!isShared) queryInContext = context.apply(() -> query.run());
   }
 
-  /** Gets the error of a step. */
-  abstract void onFailure(Throwable error);
-
-  /** Runs once, after the device has left every queue. The error is null after a success. */
-  abstract void onEnd(Throwable error);
-
-  /** Continues after a future that completes on the event loop. The device's end cancels it. */
-  final <T> void await(CompletableFuture<T> future, Consumer<T> next) {
-    awaited = future;
-    future.whenComplete((value, error) -> {
-      if (ended.isDone()) return;
-      try {
-        if (error == null) next.accept(value);
-        else onFailure(Errors.naming(key, error));
-      } catch (RuntimeException | Error thrown) {
-        onFailure(Errors.naming(key, thrown));
-      }
-    });
-  }
-
-  final void ask(Runnable next) {
-    var question = new Owners.Question(counter, paging.cursor);
-    await(
-        runtime.owners.ask(question, feed.client.deadline(), ended),
-        answer -> {
-          noteAnswer(answer);
-          next.run();
-        });
+  final void ask() throws InterruptedException {
+    noteAnswer(runtime.owners.ask(new Owners.Question(counter, paging.cursor), waiter));
   }
 
   final void noteAnswer(Owners.Answer answer) {
@@ -168,86 +140,88 @@ abstract class DeviceReader<Id, Row> {
     return safe > paging.cursor;
   }
 
-  /** A busy mark then no longer wakes this device, or counts it as waiting. */
-  final void leaveMark() {
-    if (runtime.marks != null) runtime.marks.removeListener(key, wake);
-  }
-
   final void listen() {
     if (isListening) return;
-    if (runtime.isClosed) throw FeedRuntime.closed();
     isListening = true;
-    runtime.keepAlive.add(this);
     runtime.watches.join(this);
   }
 
-  /** Keeps only the newest numbers, so a slow device costs no memory. */
-  final void onNews(Stability answer) {
+  /** Takes the answer that the subscription has brought meanwhile, if there is one. */
+  private void catchUp() {
+    Stability answer = news.getAndSet(null);
+    if (answer == null) return;
     // The first message mostly repeats the answer with which the call began.
     boolean isNews = answer.upTo() > upTo || (paging.isEarly && answer.latest() > upTo);
     isChecked |= answer.latest() >= paging.cursor;
     upTo = Math.max(upTo, answer.upTo());
     hear(answer);
     hasHint |= isNews;
-    if (isNews || !isChecked) wake.run();
+    if (isNews || !isChecked) isDue = true;
   }
 
-  /** Continues after news, when the next read at a gap is due, or at a time that may be null. */
-  final void awaitDue(Deadline until, Runnable next) {
-    if (until != null) runtime.loop.completeAt(until, due);
-    if (gapDue != null) runtime.loop.completeAt(gapDue, due);
-    await(due, _ -> next.run());
+  /**
+   * Waits for news, a change of the mark, or the next read at a gap. Returns false if the deadline,
+   * which may be null, comes first.
+   */
+  final boolean awaitDue(Deadline until) throws InterruptedException {
+    Deadline end = Deadline.earlier(until, gapDue);
+    for (catchUp(); !isDue; catchUp())
+      if (!waiter.await(() -> isDue || news.get() != null, end)) return end == gapDue;
+    return true;
   }
 
   final boolean expectsEarlyRows() {
     return hasHint && paging.acceptsEarlyRows();
   }
 
-  /** Never passes on the device's own cursor, which could lock timely writers out. */
-  final void raise(Runnable next) {
-    due = new CompletableFuture<>();
-    long stable = upTo;
-    if (runtime.marks == null || stable <= safe) {
-      safe = stable;
-      next.run();
-      return;
-    }
-    await(
-        runtime.marks.raises.add(key, stable),
-        mark -> {
-          safe = Math.max(safe, runtime.marks.note(key, stable, mark, wake, feed.reporterOf(id)));
-          next.run();
-        });
+  final void raise() throws InterruptedException {
+    awaitRaise(queueRaise());
+  }
+
+  /**
+   * Returns null if the mark needs no raise. It never passes on the device's own cursor, which
+   * could lock timely writers out.
+   */
+  final Raises.Raise queueRaise() {
+    catchUp();
+    isDue = false;
+    if (runtime.marks != null && upTo > safe) return runtime.marks.raises.add(key, upTo, waiter);
+    safe = upTo;
+    return null;
+  }
+
+  /** Learns how far the cursor may go. */
+  final void awaitRaise(Raises.Raise raise) throws InterruptedException {
+    if (raise == null) return;
+    long mark = raise.await();
+    safe = Math.max(safe, runtime.marks.note(this, raise.upTo(), mark));
+    catchUp();
+    // Another device may have joined the raise with newer news. Both then reach the same cursor.
+    safe = Math.max(safe, Math.min(mark, upTo));
   }
 
   /** {@code isWaiting} says that the caller will read again if the page has nothing new. */
-  final void read(boolean isWaiting, Consumer<Feed.Page<Row>> next) {
-    hasHint = false;
-    var scan = new Scan<>(paging, safe, recent(), latest);
+  final Feed.Page<Row> read(boolean isWaiting) throws InterruptedException {
     long cursor = paging.cursor;
-    Runnable cut =
-        () -> {
-          Feed.Page<Row> page = paging.cut(scan);
-          if (page == null) {
-            read(isWaiting, next);
-          } else {
-            if (paging.cursor > cursor) notePassed(cursor, scan.groups.containsKey(cursor + 1));
-            noteGap(scan.gap());
-            next.accept(page);
-          }
-        };
-    readOn(scan, isWaiting, () -> requireAllocated(scan, cut));
+    while (true) {
+      Scan<Row> scan = scan(isWaiting);
+      if (!scan.groups.isEmpty()) requireAllocated(scan.after);
+      Feed.Page<Row> page = paging.cut(scan);
+      if (page == null) continue;
+      if (paging.cursor > cursor) notePassed(cursor, scan.groups.containsKey(cursor + 1));
+      noteGap(scan.gap());
+      return page;
+    }
   }
 
-  private void readOn(Scan<Row> scan, boolean isWaiting, Runnable next) {
-    await(
-        queueRead(scan.after, scan.limit),
-        result -> {
-          boolean isComplete = scan.add(result);
-          if (isComplete) nextFullScan = Deadline.inMs(FULL_SCAN_EVERY_MS);
-          if (isComplete || (isWaiting && maySkipRest(scan))) next.run();
-          else readOn(scan, isWaiting, next);
-        });
+  private Scan<Row> scan(boolean isWaiting) throws InterruptedException {
+    catchUp();
+    hasHint = false;
+    var scan = new Scan<>(paging, safe, recent(), latest);
+    while (!scan.add(readRows(scan.after, scan.limit)))
+      if (isWaiting && maySkipRest(scan)) return scan;
+    nextFullScan = Deadline.inMs(FULL_SCAN_EVERY_MS);
+    return scan;
   }
 
   private boolean maySkipRest(Scan<Row> scan) {
@@ -255,23 +229,15 @@ abstract class DeviceReader<Id, Row> {
   }
 
   /** A row may be newer than the last answer. Only the owner denies it, as it does a cursor. */
-  private void requireAllocated(Scan<Row> scan, Runnable next) {
-    long seq = scan.after;
-    if (scan.groups.isEmpty() || seq <= latest) {
-      next.run();
-      return;
+  private void requireAllocated(long seq) throws InterruptedException {
+    catchUp();
+    if (seq <= latest) return;
+    try {
+      var answer = runtime.owners.ask(new Owners.Question(counter, seq), waiter);
+      latest = Math.max(latest, answer.latest());
+    } catch (Follower.CursorAheadException denied) {
+      throw CounterCheck.rowAbove(this, seq);
     }
-    var asked =
-        runtime.owners.ask(new Owners.Question(counter, seq), feed.client.deadline(), ended);
-    await(
-        asked.exceptionally(error -> {
-          boolean isDenied = "OUT_OF_RANGE".equals(SeqError.codeOf(error));
-          throw isDenied ? CounterCheck.rowAbove(this, seq) : FeedRuntime.errorOf(error);
-        }),
-        answer -> {
-          latest = Math.max(latest, answer.latest());
-          next.run();
-        });
   }
 
   private void notePassed(long cursor, boolean hasRow) {
@@ -285,19 +251,36 @@ abstract class DeviceReader<Id, Row> {
     gapDue = isStopped ? Deadline.inMs(runtime.gaps.note(counter, gap, heard, nowMs())) : null;
   }
 
-  private CompletableFuture<Scan.Result<Row>> queueRead(long after, int limit) {
-    if (isShared)
-      return runtime.reads.run(
-          new CallbackQueue.SharingKey(key, List.of(after, limit), false),
-          () -> supplyAsync(() -> feed.query(id, after, limit), FeedRuntime.NEW_THREAD));
-    return runtime.reads.run(
-        new CallbackQueue.SharingKey(key, this, reading.awaitsOverrun),
-        () -> supplyAsync(() -> readInContext(after, limit), reading.executor));
+  private Scan.Result<Row> readRows(long after, int limit) throws InterruptedException {
+    if (isShared) {
+      var rows = new SharingKey(key, List.of(after, limit), false);
+      return runtime.reads.run(rows, timed(() -> feed.query(id, after, limit)), waiter);
+    }
+    if (queryInContext != null) {
+      var own = new SharingKey(key, this, awaitsOverrun);
+      return runtime.reads.run(own, timed(() -> readInContext(after, limit)), waiter);
+    }
+    var onThisThread = timed(() -> feed.query(id, after, limit));
+    try (var _ = runtime.reads.takeSlot(key, waiter)) {
+      waiter.leaveCrowd();
+      return onThisThread.get();
+    } finally {
+      waiter.checkRunning();
+    }
   }
 
-  /** Runs outside the event loop, and skips the read of a device that has left. */
+  /** Makes a read report how long it has waited for its slot. */
+  private Supplier<Scan.Result<Row>> timed(Supplier<Scan.Result<Row>> read) {
+    long queuedAtNs = System.nanoTime();
+    return () -> {
+      feed.client.delays.noteSlotWait(key, (System.nanoTime() - queuedAtNs) / 1_000_000);
+      return read.get();
+    };
+  }
+
+  /** Runs on a thread of its own, and skips the read of a device that has left. */
   private Scan.Result<Row> readInContext(long after, int limit) {
-    if (ended.isDone()) return null;
+    if (waiter.reason() != null) return null;
     var result = new CompletableFuture<Scan.Result<Row>>();
     query = () -> result.complete(feed.query(id, after, limit));
     try {
@@ -309,13 +292,23 @@ abstract class DeviceReader<Id, Row> {
     throw new IllegalStateException("the context decorator returned before the read had succeeded");
   }
 
-  private void leave(Throwable error) {
-    awaited.cancel(false);
+  /** The result keeps no device in memory. */
+  final Consumer<Throwable> reporter() {
+    return feed.reporterOf(id);
+  }
+
+  /** A busy mark then no longer wakes this device, or counts it as waiting. */
+  final void leaveMark() {
+    if (runtime.marks != null) runtime.marks.removeListener(this);
+  }
+
+  /** Must follow every sync and follow. Any thread may call it, also repeatedly. */
+  final void leave() {
+    waiter.leaveCrowd();
     leaveMark();
-    runtime.watches.leave(this);
-    runtime.waiting.remove(ended);
+    if (isListening) runtime.watches.leave(this);
+    runtime.waiting.remove(waiter);
     runtime.keepAlive.remove(this);
-    onEnd(error);
   }
 
   /** A shared read can outlast the caller that began it, which may then reuse its buffer. */

@@ -9,6 +9,7 @@ import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.Executor;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
+import java.util.concurrent.ThreadFactory;
 import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.atomic.AtomicBoolean;
 
@@ -29,16 +30,15 @@ final class Dispatcher {
   /** Whether a task is expected to start. Each task submits the next, so no queue is flooded. */
   private final AtomicBoolean isSubmitted = new AtomicBoolean();
 
-  private final ScheduledThreadPoolExecutor submitter =
-      new ScheduledThreadPoolExecutor(
-          1, task -> new Thread(task, "seqsvr-dispatcher"), new ThreadPoolExecutor.DiscardPolicy());
+  private final ScheduledThreadPoolExecutor submitter;
 
   /** False for an executor that runs every task on its caller's thread. */
   private volatile boolean hasThreads;
 
   private Deadline nextWarning = Deadline.inMs(0);
 
-  Dispatcher(Executor workers) {
+  Dispatcher(Executor workers, ThreadFactory threads) {
+    submitter = new ScheduledThreadPoolExecutor(1, threads, new ThreadPoolExecutor.DiscardPolicy());
     this.workers = workers;
     hasThreads = workers instanceof ThreadPoolExecutor;
     submitter.scheduleWithFixedDelay(this::submit, 0, RESUBMIT_EVERY_MS, MILLISECONDS);

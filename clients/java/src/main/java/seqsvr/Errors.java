@@ -76,13 +76,12 @@ final class Errors {
    * Adds the id to the errors of a feed's own rules and limits. It makes a copy, because devices
    * share the error of a shared read or a raise.
    */
-  static Throwable naming(String idJson, Throwable error) {
-    Throwable cause = FeedRuntime.causeOf(error);
-    if (!(cause instanceof SeqError coded) || !NAMED_CODES.contains(coded.code())) return error;
-    String message = cause.getMessage() + " (in the feed of " + Texts.printable(idJson) + ")";
-    if (cause instanceof Invalid invalid && invalid.argument == null)
-      return new Invalid(coded.code(), message, cause);
-    return cause.getClass() == Failed.class ? new Failed(coded.code(), message, cause) : error;
+  static RuntimeException naming(String idJson, RuntimeException error) {
+    if (!(error instanceof SeqError coded) || !NAMED_CODES.contains(coded.code())) return error;
+    String message = error.getMessage() + " (in the feed of " + Texts.printable(idJson) + ")";
+    if (error instanceof Invalid invalid && invalid.argument == null)
+      return new Invalid(coded.code(), message, error);
+    return error.getClass() == Failed.class ? new Failed(coded.code(), message, error) : error;
   }
 
   /** Looks through the causes, because Lettuce wraps an error reply to its handshake. */

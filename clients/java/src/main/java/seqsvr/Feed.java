@@ -156,8 +156,8 @@ public final class Feed<Id, Row> implements AutoCloseable {
   /**
    * With true, declares that a read does not depend on who asks, so NEVER set it under row-level
    * security. Devices that wait for the same rows then share one read and its row objects. That
-   * read runs on a new thread, and fails with TIMEOUT after the {@link #timeout}. In a Spring
-   * test's transaction, reads stay unshared. The default is false.
+   * read runs on a new virtual thread, and fails with TIMEOUT after the {@link #timeout}. In a
+   * Spring test's transaction, reads stay unshared. The default is false.
    *
    * @throws IllegalArgumentException if the feed would be shared and have a {@link #context}
    */
@@ -227,10 +227,10 @@ public final class Feed<Id, Row> implements AutoCloseable {
   }
 
   /**
-   * Does {@link #sync(Object, Object, Duration)}, but returns at once and holds no thread while it
-   * waits. Every error fails the future, and cancelling it ends the wait. Its dependent stages may
-   * block. Reads run on a thread of the feed, with the {@link #context}, and fail with TIMEOUT
-   * after the {@link #timeout}.
+   * Does {@link #sync(Object, Object, Duration)}, but returns at once and waits on a virtual
+   * thread. Every error fails the future, and cancelling it ends the wait. Its dependent stages may
+   * block. Each read runs on a new virtual thread, with the {@link #context}, and fails with
+   * TIMEOUT after the {@link #timeout}.
    *
    * <p>In a Spring test's transaction it blocks like sync, because only this thread sees the rows.
    */
@@ -272,7 +272,7 @@ public final class Feed<Id, Row> implements AutoCloseable {
       Id id, Object cursor, Deliver<Row> deliver, Consumer<RuntimeException> onEnd) {
     Objects.requireNonNull(deliver);
     var device = new Push<>(this, id, cursor, deliver, Objects.requireNonNull(onEnd));
-    device.run(context);
+    device.start(context);
     return device;
   }
 
@@ -287,7 +287,7 @@ public final class Feed<Id, Row> implements AutoCloseable {
 
   synchronized FeedRuntime<Row> runtime() {
     if (runtime != null) return runtime;
-    runtime = new FeedRuntime<>(client, raiseMarks, concurrency, timeoutMs);
+    runtime = new FeedRuntime<>(client, raiseMarks, concurrency, timeoutMs, isShared);
     return runtime;
   }
 
@@ -315,16 +315,15 @@ public final class Feed<Id, Row> implements AutoCloseable {
     }
   }
 
-  /** The result may be called on the event loop, and keeps no device in memory. */
   Consumer<Throwable> reporterOf(Id id) {
-    return error -> runtime().call(() -> report(id, error));
+    return error -> report(id, error);
   }
 
   void report(Id id, Throwable error) {
-    if (runtime().isClosed) return;
+    if (runtime().isClosed()) return;
     try {
       onError.accept(id, error);
-    } catch (RuntimeException thrown) {
+    } catch (RuntimeException | Error thrown) {
       warn(id, thrown);
     }
   }
@@ -338,7 +337,7 @@ public final class Feed<Id, Row> implements AutoCloseable {
   private Poll<Id, Row> pollOf(Id id, Object cursor, Duration wait) {
     long waitMs = SeqClient.toMs("wait", wait, Duration.ZERO, WAIT_MAX);
     checkCaller();
-    return new Poll<>(this, id, cursor, waitMs);
+    return new Poll<>(this, id, cursor, waitMs, new Waiter());
   }
 
   private static void checkCaller() {

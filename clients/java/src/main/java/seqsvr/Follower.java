@@ -103,9 +103,7 @@ public final class Follower implements AutoCloseable {
   private final Dispatcher dispatcher;
 
   /** Its only thread owns the fields below, and the scheduling of every Reader. */
-  private final ScheduledThreadPoolExecutor loop =
-      new ScheduledThreadPoolExecutor(
-          1, task -> new Thread(task, "seqsvr-follower"), new ThreadPoolExecutor.DiscardPolicy());
+  private final ScheduledThreadPoolExecutor loop;
 
   private final Map<String, Channel> channels = new HashMap<>();
   private Connection<StatefulRedisPubSubConnection<String, String>> connection;
@@ -139,8 +137,16 @@ public final class Follower implements AutoCloseable {
 
   /** {@code workers} runs the callbacks, one at a time for each reader. It may be bounded. */
   public Follower(SeqClient client, Executor workers) {
+    this(client, workers, Thread.ofPlatform());
+  }
+
+  Follower(SeqClient client, Executor workers, Thread.Builder threads) {
+    Objects.requireNonNull(workers, "workers must not be null");
     this.client = client;
-    this.dispatcher = new Dispatcher(Objects.requireNonNull(workers, "workers must not be null"));
+    dispatcher = new Dispatcher(workers, threads.name("seqsvr-dispatcher").factory());
+    loop =
+        new ScheduledThreadPoolExecutor(
+            1, threads.name("seqsvr-follower").factory(), new ThreadPoolExecutor.DiscardPolicy());
     loop.scheduleWithFixedDelay(() -> guard(this::tick), 0, TICK_MS, MILLISECONDS);
   }
 

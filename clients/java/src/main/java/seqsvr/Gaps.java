@@ -10,7 +10,7 @@ import seqsvr.Stability.Recent;
 /**
  * Remembers the gaps of a feed's counters from one call to the next. Without that, a device that
  * polls would never pass a gap while the owner keeps naming all numbers, and each of its polls
- * would begin with the shortest pause. It runs on the event loop.
+ * would begin with the shortest pause.
  */
 final class Gaps {
   /** The pause before a further read, as a multiple of the time for which a row is missing. */
@@ -58,7 +58,7 @@ final class Gaps {
   private final SequencedMap<Counter, CounterGaps> counters = new LinkedHashMap<>();
 
   /** Returns the numbers that are recent now, in order. */
-  List<Recent> recentAt(Counter counter, Stability heard, long nowMs) {
+  synchronized List<Recent> recentAt(Counter counter, Stability heard, long nowMs) {
     var ranges = new ArrayList<>(heard.recentAt(nowMs));
     CounterGaps known = counters.get(counter);
     if (ranges.isEmpty()) counters.remove(counter);
@@ -74,13 +74,13 @@ final class Gaps {
   }
 
   /** Returns whether the last read that found a gap was stopped right after this cursor. */
-  boolean hasStopped(Counter counter, long cursor) {
+  synchronized boolean hasStopped(Counter counter, long cursor) {
     CounterGaps known = counters.get(counter);
     return known != null && known.first == cursor + 1;
   }
 
   /** Notes that a read has moved on. Returns whether the counter's gaps deserve a warning. */
-  boolean notePassed(Counter counter, long cursor, boolean hasRow, long nowMs) {
+  synchronized boolean notePassed(Counter counter, long cursor, boolean hasRow, long nowMs) {
     if (!hasStopped(counter, cursor)) return false;
     CounterGaps known = counters.get(counter);
     known.first = 0; // Other devices that pass the same gap do not count.
@@ -94,7 +94,7 @@ final class Gaps {
   }
 
   /** Notes the gap that a read has found. Returns the milliseconds after which to read again. */
-  long note(Counter counter, Gap gap, Stability heard, long nowMs) {
+  synchronized long note(Counter counter, Gap gap, Stability heard, long nowMs) {
     CounterGaps known = counters.remove(counter);
     CounterGaps gaps = known == null ? new CounterGaps() : known;
     gaps.first = gap.first;

@@ -36,7 +36,7 @@ final class Gateway {
    * The part of its time for which an attempt waits for a connection. Without time left for the
    * reply, each caller in a long queue would close the connection that it got.
    */
-  static final double QUEUE_SHARE = 0.8;
+  private static final double QUEUE_SHARE = 0.8;
 
   /** Only handshakes that hang for Lettuce's whole timeout can take this many. */
   private static final int CONNECT_THREADS_MAX = 256;
@@ -46,7 +46,7 @@ final class Gateway {
   private static final long THREAD_IDLE_SECONDS = 5;
 
   /** A connection that one attempt has taken from a pool. */
-  record Loan(Node node, Pool pool, Connection<?> connection) {}
+  private record Loan(Node node, Pool pool, Connection<?> connection) {}
 
   final Nodes nodes;
   private final RedisClient redis;
@@ -136,7 +136,7 @@ final class Gateway {
     return receive(loan, dispatch(loan, command, words), deadline.atMostMs(blockMs + REPLY_MAX_MS));
   }
 
-  static Node awaitNode(CompletableFuture<Node> chosen, Deadline deadline) {
+  private static Node awaitNode(CompletableFuture<Node> chosen, Deadline deadline) {
     deadline.sleepUnlessDone(chosen);
     if (!chosen.isDone())
       throw new Errors.NotConnected("TIMEOUT", "no node was found in time", null);
@@ -148,7 +148,7 @@ final class Gateway {
   }
 
   /** Sends a command. Unless this throws, the caller must {@link #receive} the reply. */
-  CompletableFuture<List<Object>> dispatch(Loan loan, Command command, List<String> words) {
+  private CompletableFuture<List<Object>> dispatch(Loan loan, Command command, List<String> words) {
     try {
       nodes.requireAccepted(loan.node, loan.connection.report);
       return loan.connection.send(command, words);
@@ -161,7 +161,7 @@ final class Gateway {
   }
 
   /** Waits for a reply, and gives the connection back. */
-  List<?> receive(Loan loan, CompletableFuture<List<Object>> sent, Deadline deadline) {
+  private List<?> receive(Loan loan, CompletableFuture<List<Object>> sent, Deadline deadline) {
     Node node = loan.node;
     Connection<?> connection = loan.connection;
     try {
@@ -228,7 +228,8 @@ final class Gateway {
     return open(node, () -> node.uri == null ? redis.connect() : redis.connect(node.uri));
   }
 
-  Loan take(Node node, Pool pool, CompletableFuture<Connection<?>> turn, Deadline deadline) {
+  private Loan take(
+      Node node, Pool pool, CompletableFuture<Connection<?>> turn, Deadline deadline) {
     try {
       if (turn.isDone()) return new Loan(node, pool, turn.join());
       Connection<?> connection = node.await(turn, deadline.firstShare(QUEUE_SHARE));

@@ -20,9 +20,7 @@ final class KeepAlive {
 
   synchronized void add(DeviceReader<?, ?> device) {
     if (!isRunning && !device.isCallerDaemon) {
-      Thread thread = FeedRuntime.newThread(this::awaitIdle);
-      thread.setDaemon(false);
-      thread.start();
+      FeedRuntime.platformThreads().daemon(false).name("seqsvr-feed").start(this::awaitIdle);
       isRunning = true;
     }
     devices.add(device);

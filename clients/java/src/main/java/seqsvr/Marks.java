@@ -1,5 +1,8 @@
 package seqsvr;
 
+import static seqsvr.FeedRuntime.NEW_THREAD;
+
+import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.HashSet;
 import java.util.Map;
@@ -7,10 +10,7 @@ import java.util.Set;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.function.Consumer;
 
-/**
- * Raises the marks of counters that have open writers, so that devices never wait for a writer. It
- * runs on the event loop.
- */
+/** Raises the marks of counters that have open writers, so that devices never wait for a writer. */
 final class Marks {
   private static final long RETRY_EVERY_MS = 100;
 
@@ -37,7 +37,7 @@ final class Marks {
   private static final class Busy {
     final String key;
     final Consumer<Throwable> report;
-    final Set<Runnable> listeners = new HashSet<>();
+    final Set<DeviceReader<?, ?>> listeners = new HashSet<>();
     long upTo;
     long mark;
     long waitMs = WAIT_MIN_MS;
@@ -71,44 +71,44 @@ final class Marks {
     }
 
     void wake() {
-      listeners.forEach(Runnable::run);
+      for (var device : listeners) device.isDue = true;
+      Waiter.wakeAll(listeners.stream().map(it -> it.waiter).toList());
       listeners.clear();
     }
   }
 
   final Raises raises;
-  private final EventLoop loop;
   private final DelayLog delays;
 
-  /** It is empty unless a retry is scheduled. */
+  /** It is empty unless retryWhileBusy runs, which alone removes entries. */
   private final Map<String, Busy> busyCounters = new HashMap<>();
 
   private Busy waiting;
 
-  Marks(EventLoop loop, Raises raises, DelayLog delays) {
-    this.loop = loop;
+  Marks(Raises raises, DelayLog delays) {
     this.delays = delays;
     this.raises = raises;
   }
 
-  void removeListener(String key, Runnable onChange) {
-    if (busyCounters.containsKey(key)) busyCounters.get(key).listeners.remove(onChange);
+  synchronized void removeListener(DeviceReader<?, ?> device) {
+    Busy busy = busyCounters.get(device.key);
+    if (busy != null) busy.listeners.remove(device);
   }
 
   /**
-   * Takes the answer to a raise, and returns how far a cursor may go. If that is below upTo,
-   * onChange says when to ask again.
+   * Takes the answer to a raise, and returns how far a cursor may go. If that is below upTo, the
+   * device becomes due when it should ask again.
    */
-  long note(String key, long upTo, long mark, Runnable onChange, Consumer<Throwable> report) {
-    if (mark >= upTo && !busyCounters.containsKey(key)) return upTo;
-    if (busyCounters.isEmpty()) retrySoon();
-    Busy busy = busyCounters.computeIfAbsent(key, _ -> new Busy(key, report));
+  synchronized long note(DeviceReader<?, ?> device, long upTo, long mark) {
+    if (mark >= upTo && !busyCounters.containsKey(device.key)) return upTo;
+    if (busyCounters.isEmpty()) NEW_THREAD.execute(this::retryWhileBusy);
+    Busy busy = busyCounters.computeIfAbsent(device.key, key -> new Busy(key, device.reporter()));
     busy.observe(mark);
     if (busy.mark >= upTo) return upTo;
     if (busy.mark >= busy.upTo) busy.heldSinceMs = nowMs();
     busy.upTo = Math.max(busy.upTo, upTo);
     noteWanted(busy);
-    busy.listeners.add(onChange);
+    busy.listeners.add(device);
     return busy.mark;
   }
 
@@ -117,29 +117,46 @@ final class Marks {
     delays.noteHeldMark(busy.key, busy.mark, busy.wantedAtMs - busy.heldSinceMs);
   }
 
-  private void retrySoon() {
-    loop.at(Deadline.inMs(RETRY_EVERY_MS), this::retry);
+  private void retryWhileBusy() {
+    do Deadline.inMs(RETRY_EVERY_MS).sleep();
+    while (startRetries());
   }
 
-  private void retry() {
+  /** Returns whether a counter is still busy. */
+  private synchronized boolean startRetries() {
     // An entry outlasts its pause, which also applies if the counter becomes busy again.
     busyCounters
         .values()
         .removeIf(it -> it.mark >= it.upTo && it.dueAtMs <= nowMs() && it != waiting);
     Busy first = null;
+    var retries = new ArrayList<Runnable>();
     for (Busy busy : busyCounters.values()) {
       if (!busy.listeners.isEmpty()) noteWanted(busy);
       if (nowMs() - busy.wantedAtMs > UNWANTED_MAX_MS) giveUp(busy);
       if (busy.mark >= busy.upTo || busy.isRetrying) continue;
       if (busy.dueAtMs <= (first == null ? nowMs() : first.dueAtMs)) first = busy;
-      busy.isRetrying = true;
-      raises.add(busy.key, busy.upTo).whenComplete((mark, error) -> endRetry(busy, mark));
+      try {
+        var raise = raises.add(busy.key, busy.upTo, new Waiter());
+        busy.isRetrying = true;
+        retries.add(() -> awaitRetry(busy, raise));
+      } catch (RuntimeException error) {
+        giveUp(busy);
+      }
     }
+    retries.forEach(NEW_THREAD::execute); // All are queued by now, so they share a call.
     if (first != null && waiting == null) startWaiting(first);
-    if (!busyCounters.isEmpty()) retrySoon();
+    return !busyCounters.isEmpty();
   }
 
-  private void endRetry(Busy busy, Long mark) {
+  private void awaitRetry(Busy busy, Raises.Raise raise) {
+    try {
+      endRetry(busy, raise.await());
+    } catch (InterruptedException | RuntimeException error) {
+      endRetry(busy, null);
+    }
+  }
+
+  private synchronized void endRetry(Busy busy, Long mark) {
     busy.isRetrying = false;
     if (mark == null) giveUp(busy);
     else busy.observe(mark);
@@ -152,16 +169,25 @@ final class Marks {
   }
 
   private void startWaiting(Busy busy) {
-    long startedAtMs = nowMs();
+    long upTo = busy.upTo;
     long markBefore = busy.mark;
+    long waitMs = busy.waitMs;
     waiting = busy;
-    var raise = raises.addWaiting(busy.key, busy.upTo, busy.waitMs);
-    raise.whenComplete((mark, error) -> {
-      waiting = null;
-      if (error == null) busy.observe(mark);
-      else busy.report.accept(FeedRuntime.errorOf(error));
-      pause(busy, Math.min(nowMs() - startedAtMs, WAIT_MAX_MS), busy.mark > markBefore);
+    NEW_THREAD.execute(() -> {
+      long startedAtMs = nowMs();
+      try {
+        endWaiting(raises.raiseWaiting(busy.key, upTo, waitMs), markBefore, startedAtMs);
+      } catch (InterruptedException | RuntimeException error) {
+        endWaiting(markBefore, markBefore, startedAtMs);
+        busy.report.accept(error);
+      }
     });
+  }
+
+  private synchronized void endWaiting(long mark, long markBefore, long startedAtMs) {
+    waiting.observe(mark);
+    pause(waiting, Math.min(nowMs() - startedAtMs, WAIT_MAX_MS), waiting.mark > markBefore);
+    waiting = null;
   }
 
   /** A timeout doubles the next wait, and short transactions shrink it again. */

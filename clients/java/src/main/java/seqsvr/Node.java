@@ -11,7 +11,7 @@ import java.util.stream.Stream;
 
 /** One Redis port. */
 final class Node {
-  static final long ABANDON_POLL_MS = 250;
+  private static final long ABANDON_POLL_MS = 250;
   private static final int NODES_MAX = 32;
   private static final int PORT_MAX = 65_535;
   private static final String UNNAMED = "the server of the Redis client";
@@ -72,11 +72,6 @@ final class Node {
   /** Some versions of Lettuce copy only whether the certificate is verified, and not how. */
   static RedisURI.Builder copyOf(RedisURI uri) {
     return RedisURI.builder(uri).withVerifyPeer(uri.getVerifyMode());
-  }
-
-  /** A client without a list of nodes has no other node to turn to. */
-  boolean mustBeLeft() {
-    return uri != null && isAbandoned;
   }
 
   /** Does {@link Deadline#await}, but also fails when this node is abandoned. */

@@ -1,18 +1,17 @@
 package seqsvr;
 
-import static java.util.concurrent.CompletableFuture.completedFuture;
-import static java.util.concurrent.CompletableFuture.failedFuture;
 import static seqsvr.FeedRuntime.errorOf;
 
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.Future;
+import java.util.concurrent.CancellationException;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.stream.Collectors;
 import seqsvr.Connection.Command;
 
-/** Asks the owners of a feed's counters for their numbers. It runs on the event loop. */
+/** Asks the owners of a feed's counters for their numbers. */
 final class Owners {
   /** How many counters one SEQ.STABLE may name. */
   static final int QUESTIONS_MAX = 1_000;
@@ -30,27 +29,19 @@ final class Owners {
     }
   }
 
-  /**
-   * One command, with a cursor for each of its counters, which are of one kind. The resends end at
-   * the deadline, or once {@code caller} is done.
-   */
-  private record Request(Map<Counter, Long> cursors, Deadline deadline, Future<?> caller) {}
-
   private final SeqClient client;
-  private final EventLoop loop;
-  private int requestCount;
+  private final AtomicInteger requestCount = new AtomicInteger();
 
-  Owners(SeqClient client, EventLoop loop) {
+  Owners(SeqClient client) {
     this.client = client;
-    this.loop = loop;
   }
 
   /** Fails like {@link SeqClient#stable(Counter, long)}. */
-  CompletableFuture<Answer> ask(Question question, Deadline deadline, Future<?> caller) {
-    return askTogether(new Request(Map.of(question.counter, question.cursor), deadline, caller))
-        .thenApply(answers -> answers.get(question.counter))
-        .exceptionally(Answer::failed)
-        .thenCompose(it -> it.error == null ? completedFuture(it) : failedFuture(it.error));
+  Answer ask(Question question, Waiter waiter) throws InterruptedException {
+    var answers = askTogether(Map.of(question.counter, question.cursor), waiter);
+    Answer answer = answers.get(question.counter);
+    if (answer.error != null) throw answer.error;
+    return answer;
   }
 
   /**
@@ -61,45 +52,62 @@ final class Owners {
    * answer also holds for the higher cursors that the counter has reached. The others are asked
    * again, because only the owner can reject them.
    */
-  CompletableFuture<Map<Question, Answer>> askAll(List<Question> questions, Future<?> caller) {
-    return askRest(questions, new HashMap<>(), caller);
+  Map<Question, Answer> askAll(List<Question> questions, Waiter waiter)
+      throws InterruptedException {
+    var answers = new HashMap<Question, Answer>();
+    for (var rest = new ArrayList<>(questions);
+        !rest.isEmpty();
+        rest.removeIf(answers::containsKey)) {
+      boolean isUid = rest.getFirst().counter.isUid();
+      var asked = rest.stream().filter(it -> it.counter.isUid() == isUid).toList();
+      var lowest = new HashMap<Counter, Long>();
+      for (var question : asked) lowest.merge(question.counter, question.cursor, Math::min);
+      Map<Counter, Answer> replies = askTogether(lowest, waiter);
+      for (var question : asked) {
+        Answer reply = replies.get(question.counter);
+        if (reply.error == null && question.cursor > Math.max(reply.upTo, reply.latest)) continue;
+        long upTo = Math.max(question.cursor, reply.upTo);
+        answers.put(question, new Answer(upTo, reply.latest, reply.heard, reply.error));
+      }
+    }
+    return answers;
   }
 
-  private CompletableFuture<Map<Question, Answer>> askRest(
-      List<Question> questions, Map<Question, Answer> answers, Future<?> caller) {
-    var rest = questions.stream().filter(it -> !answers.containsKey(it)).toList();
-    if (rest.isEmpty() || caller.isDone()) return completedFuture(answers);
-    boolean isUid = rest.getFirst().counter.isUid();
-    var asked = rest.stream().filter(it -> it.counter.isUid() == isUid).toList();
-    var lowest = new HashMap<Counter, Long>();
-    for (var question : asked) lowest.merge(question.counter, question.cursor, Math::min);
-    return askTogether(new Request(lowest, client.deadline(), caller))
-        .handle((replies, error) -> {
-          Answer failure = error == null ? null : Answer.failed(error);
-          for (var question : asked) {
-            Answer reply = error == null ? replies.get(question.counter) : failure;
-            if (reply.error == null && question.cursor > Math.max(reply.upTo, reply.latest))
-              continue;
-            long upTo = Math.max(question.cursor, reply.upTo);
-            answers.put(question, new Answer(upTo, reply.latest, reply.heard, reply.error));
-          }
-          return rest;
-        })
-        .thenCompose(left -> askRest(left, answers, caller));
+  /**
+   * Asks about counters of one kind in one command, whose failure is the answer to each. The
+   * command has a thread of its own, because nothing can interrupt its wait for a reply.
+   */
+  private Map<Counter, Answer> askTogether(Map<Counter, Long> cursors, Waiter waiter)
+      throws InterruptedException {
+    Deadline deadline = client.deadline();
+    return waiter.call(() -> {
+      try {
+        return answersOf(send(cursors, deadline, waiter), cursors);
+      } catch (RuntimeException error) {
+        Answer failure = Answer.failed(error);
+        return cursors.keySet().stream().collect(Collectors.toMap(it -> it, _ -> failure));
+      }
+    });
   }
 
-  private CompletableFuture<Map<Counter, Answer>> askTogether(Request request) {
-    if (requestCount >= FeedRuntime.WAITING_MAX)
-      return FeedRuntime.exhausted(requestCount + " requests already wait for seqsvr");
-    String kind = request.cursors.keySet().iterator().next().kind();
+  /** The resends end at the deadline, or with the call. */
+  private List<?> send(Map<Counter, Long> cursors, Deadline deadline, Waiter waiter) {
+    String kind = cursors.keySet().iterator().next().kind();
     var words = new ArrayList<>(List.of("EARLY", "WITHRECENT", kind));
-    request.cursors.forEach(
+    cursors.forEach(
         (counter, cursor) -> words.addAll(List.of(counter.name(), Long.toString(cursor), "0")));
-    var call = new AsyncCall(client.gateway, loop, Command.STABLE, words, request.deadline);
-    requestCount += 1;
-    return call.start(request.caller)
-        .whenComplete((rows, error) -> requestCount -= 1)
-        .thenApply(rows -> answersOf(rows, request.cursors));
+    try {
+      if (requestCount.getAndIncrement() >= FeedRuntime.WAITING_MAX)
+        throw FeedRuntime.exhausted(FeedRuntime.WAITING_MAX + " requests already wait for seqsvr");
+      return Gateway.retry(
+          deadline,
+          () -> {
+            if (waiter.reason() != null) throw new CancellationException();
+            return client.gateway.sendOnce(Command.STABLE, words, deadline, 0);
+          });
+    } finally {
+      requestCount.decrementAndGet();
+    }
   }
 
   /**

@@ -1,8 +1,7 @@
 package seqsvr;
 
-import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.LinkedBlockingQueue;
 import java.util.function.UnaryOperator;
 
 /** Serves one sync, or one id of syncMany: it finds one page, and may wait for it. */
@@ -10,112 +9,75 @@ final class Poll<Id, Row> extends DeviceReader<Id, Row> {
   /** A waiting sync holds an unmoved cursor back, because the device would ask again at once. */
   private static final long HOLD_BACK_MS = 1_000;
 
+  /** Ends a poll whose future is done, so the application never sees it. */
+  private static final RuntimeException ABANDONED = new CancellationException();
+
   private final boolean mayWait;
   private final Deadline end;
   private final Deadline holdEnd;
 
-  /** The read that a blocked caller must run, or the empty task that ends its wait. */
-  private final BlockingQueue<Runnable> callerTasks = new LinkedBlockingQueue<>();
-
-  Poll(Feed<Id, Row> feed, Id id, Object cursor, long waitMs) {
-    super(feed, id, cursor);
+  Poll(Feed<Id, Row> feed, Id id, Object cursor, long waitMs, Waiter waiter) {
+    super(feed, id, cursor, waiter);
     mayWait = waitMs > 0;
     end = Deadline.inMs(waitMs);
     holdEnd = Deadline.inMs(HOLD_BACK_MS);
   }
 
-  /** Blocks until the page is ready, and runs unshared reads on this thread. */
+  /** Blocks until the page is ready. */
   Feed.Page<Row> run() throws InterruptedException {
-    return runFrom(this::begin);
-  }
-
-  /** Does only the raise of {@link #run}, after {@link #noteAnswer}. Call it on the event loop. */
-  CompletableFuture<Void> raiseOnce() {
-    var raised = new CompletableFuture<Void>();
-    ended.whenComplete((page, error) -> {
-      if (error != null) raised.completeExceptionally(error);
-    });
-    raise(() -> {
-      leaveMark();
-      raised.complete(null);
-    });
-    return raised;
-  }
-
-  /** Does only the reads of {@link #run}. */
-  Feed.Page<Row> readOnce() throws InterruptedException {
-    return runFrom(() -> read(false, ended::complete));
-  }
-
-  private Feed.Page<Row> runFrom(Runnable firstStep) throws InterruptedException {
-    start(new Reading(callerTasks::add, UnaryOperator.identity(), true), firstStep);
+    if (mayWait) runtime.waiting.add(waiter);
     try {
-      while (!ended.isDone()) callerTasks.take().run();
-      return ended.join();
+      ask();
+      Feed.Page<Row> page = findPage();
+      // The device would ask for the same page again immediately.
+      if (page.more() && !isProgress(page)) waiter.sleep(holdEnd);
+      return page;
     } catch (RuntimeException error) {
-      if (FeedRuntime.causeOf(error) instanceof Error fatal) throw fatal;
-      throw FeedRuntime.errorOf(error);
+      throw Errors.naming(key, error);
     } finally {
-      ended.cancel(false);
+      leave();
     }
   }
 
-  /** Returns at once. A worker completes the result, because dependent stages may block. */
+  /** Does {@link #run} on a new thread. Cancelling the result ends it. */
   CompletableFuture<Feed.Page<Row>> runAsync(UnaryOperator<Runnable> context) {
-    start(new Reading(runtime.threads, context, false), this::begin);
+    readInBackground(context, false);
     var result = new CompletableFuture<Feed.Page<Row>>();
-    ended.whenCompleteAsync(
-        (page, error) -> {
-          if (error == null) result.complete(page);
-          else result.completeExceptionally(FeedRuntime.errorOf(error));
-        },
-        runtime.workers);
-    result.whenComplete((page, error) -> ended.cancel(false));
+    result.whenComplete((_, _) -> waiter.end(ABANDONED));
+    FeedRuntime.NEW_THREAD.execute(() -> {
+      try {
+        result.complete(run());
+      } catch (Throwable error) {
+        result.completeExceptionally(FeedRuntime.errorOf(error));
+      }
+    });
     return result;
   }
 
-  @Override
-  void onFailure(Throwable error) {
-    ended.completeExceptionally(error);
-  }
-
-  @Override
-  void onEnd(Throwable error) {
-    // A read that the caller has left behind does nothing now, except free its slot.
-    for (Runnable read; (read = callerTasks.poll()) != null; ) read.run();
-    callerTasks.add(() -> {});
-  }
-
-  private void begin() {
-    if (mayWait) runtime.waiting.add(ended);
-    ask(() -> raise(this::readOrWait));
-  }
-
-  private void readOrWait() {
-    boolean isHeldBack = !holdEnd.hasPassed();
-    if (end.hasPassed()) readUnlessIdle();
-    else if (canMove() || (!isHeldBack && expectsEarlyRows()))
-      read(true, page -> finishOrWait(page, isHeldBack));
-    else awaitNews();
+  private Feed.Page<Row> findPage() throws InterruptedException {
+    while (true) {
+      raise();
+      if (end.hasPassed()) return readUnlessIdle();
+      boolean isHeldBack = !holdEnd.hasPassed();
+      if (canMove() || (!isHeldBack && expectsEarlyRows())) {
+        Feed.Page<Row> page = read(true);
+        boolean hasRows = !page.rows().isEmpty();
+        if (isProgress(page) || (hasRows && !isHeldBack)) return page;
+        if (hasRows) { // The device does not get this page.
+          paging = feed.pagingFrom(position);
+          hasHint = true;
+        }
+      }
+      runtime.keepAlive.add(this);
+      listen();
+      awaitDue(expectsEarlyRows() ? Deadline.earlier(holdEnd, end) : end);
+    }
   }
 
   /** A new device reads anyway, in case its rows are above the counter. */
-  private void readUnlessIdle() {
-    if (paging.cursor == 0 || !isIdle() || runtime.check.takeSample()) read(false, this::finish);
-    else finish(paging.emptyPage());
-  }
-
-  private void finishOrWait(Feed.Page<Row> page, boolean isHeldBack) {
-    boolean hasRows = !page.rows().isEmpty();
-    if (isProgress(page) || (hasRows && !isHeldBack)) {
-      finish(page);
-      return;
-    }
-    if (hasRows) { // The device does not get this page.
-      paging = feed.pagingFrom(position);
-      hasHint = true;
-    }
-    awaitNews();
+  private Feed.Page<Row> readUnlessIdle() throws InterruptedException {
+    boolean mustRead = paging.cursor == 0 || !isIdle() || runtime.check.takeSample();
+    return mustRead ? read(false) : paging.emptyPage();
   }
 
   /** Returns whether the device would ask for something else after this page. */
@@ -124,18 +86,5 @@ final class Poll<Id, Row> extends DeviceReader<Id, Row> {
     // A device that passes plain cursors ignores the resume.
     String resume = position.resume();
     return resume != null && !page.rows().isEmpty() && !page.resume().equals(resume);
-  }
-
-  /** Paces a device that would ask for the same page again immediately. */
-  private void finish(Feed.Page<Row> page) {
-    if (!page.more() || isProgress(page)) ended.complete(page);
-    else
-      await(runtime.loop.completeAt(holdEnd, new CompletableFuture<>()), _ -> ended.complete(page));
-  }
-
-  private void awaitNews() {
-    listen();
-    boolean endsAtHold = expectsEarlyRows() && holdEnd.leftNs() < end.leftNs();
-    awaitDue(endsAtHold ? holdEnd : end, () -> raise(this::readOrWait));
   }
 }

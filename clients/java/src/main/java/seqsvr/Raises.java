@@ -1,11 +1,8 @@
 package seqsvr;
 
-import static java.util.concurrent.CompletableFuture.supplyAsync;
-
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
-import java.util.concurrent.CompletableFuture;
 import seqsvr.CallbackQueue.Job;
 
 /** Calls the mark's procedure. Counters that arrive during a call form the next batch. */
@@ -15,6 +12,16 @@ final class Raises {
 
   /** How many raises that do not wait run at once. */
   private static final int CONCURRENCY = 2;
+
+  /**
+   * A queued raise to a stable number. Those that are queued before one is awaited share a call.
+   */
+  record Raise(long upTo, CallbackQueue<Long, Long>.Claim claim) {
+    /** Returns the counter's mark. */
+    long await() throws InterruptedException {
+      return claim.await();
+    }
+  }
 
   private final FeedRuntime<?> runtime;
   private final Feed.RaiseMarks raiseMarks;
@@ -26,30 +33,30 @@ final class Raises {
     this.raiseMarks = raiseMarks;
     batches =
         new CallbackQueue<>(
-            runtime.loop,
             new CallbackQueue.Limits(
-                "raiseMarks", CONCURRENCY, BATCH_MAX, timeoutMs, "RESOURCE_EXHAUSTED"),
-            batch -> supplyAsync(() -> serve(batch), runtime.threads));
+                "raiseMarks", CONCURRENCY, BATCH_MAX, timeoutMs, "RESOURCE_EXHAUSTED", true),
+            this::serve);
     waits =
         new CallbackQueue<>(
-            runtime.loop,
-            new CallbackQueue.Limits("raiseMarks", 1, 1, timeoutMs + Marks.WAIT_MAX_MS, "TIMEOUT"),
-            only -> supplyAsync(() -> call(List.of(only.getFirst().request))[0], runtime.threads));
+            new CallbackQueue.Limits(
+                "raiseMarks", 1, 1, timeoutMs + Marks.WAIT_MAX_MS, "TIMEOUT", false),
+            only -> call(List.of(only.getFirst().request))[0]);
   }
 
-  /** Returns the counter's mark. Waiting raises of one counter become the highest of them. */
-  CompletableFuture<Long> add(String key, long upTo) {
-    return batches.run(new CallbackQueue.SharingKey(key, "", false), upTo, Math::max);
+  /** Waiting raises of one counter become the highest of them. */
+  Raise add(String key, long upTo, Waiter waiter) {
+    var sharingKey = new CallbackQueue.SharingKey(key, "", false);
+    return new Raise(upTo, batches.add(sharingKey, upTo, Math::max, waiter));
   }
 
-  /** Does {@link #add} in a call of its own, which waits for the counter's open writers. */
-  CompletableFuture<Long> addWaiting(String key, long upTo, long waitMs) {
+  /** Raises a mark in a call of its own, which waits for the counter's open writers. */
+  long raiseWaiting(String key, long upTo, long waitMs) throws InterruptedException {
     String entry = "[" + key + ",\"" + upTo + "\"," + waitMs + "]";
-    return waits.run(new CallbackQueue.SharingKey(key, "", false), entry);
+    return waits.run(new CallbackQueue.SharingKey(key, "", false), entry, new Waiter());
   }
 
   private long[] call(List<String> entries) {
-    if (runtime.isClosed) throw FeedRuntime.closed();
+    runtime.checkOpen();
     String answer;
     try {
       answer = String.valueOf(raiseMarks.raise("[" + String.join(",", entries) + "]"));
@@ -85,13 +92,10 @@ final class Raises {
               batch.stream()
                   .map(it -> "[" + it.sharingKey.key() + ",\"" + it.request + "\"]")
                   .toList());
-      runtime.loop.execute(() -> {
-        for (int at = 0; at < marks.length; at++) batch.get(at).answer.complete(marks[at]);
-      });
+      for (int at = 0; at < marks.length; at++) batch.get(at).answer.complete(marks[at]);
       return null;
     } catch (RuntimeException error) {
-      if (batch.size() == 1)
-        runtime.loop.execute(() -> batch.getFirst().answer.completeExceptionally(error));
+      if (batch.size() == 1) batch.getFirst().answer.completeExceptionally(error);
       return error;
     }
   }

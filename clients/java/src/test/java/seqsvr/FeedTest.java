@@ -88,9 +88,7 @@ class FeedTest extends ClientFixture {
   @Test
   void aFollowKeepsTheProcessAliveAtOnceUnlessADaemonHasBegunIt() throws Exception {
     until(() -> keepAliveCount() == 0);
-    var gate = new CompletableFuture<Void>();
     try (var feed = emptyFeed()) {
-      feed.runtime().loop.execute(gate::join); // The feed's own threads must not be needed.
       for (boolean isDaemon : List.of(true, false)) {
         var caller = new Thread(() -> feed.follow("a", 0, page -> {}, error -> {}));
         caller.setDaemon(isDaemon);
@@ -98,8 +96,6 @@ class FeedTest extends ClientFixture {
         caller.join();
         assertEquals(isDaemon ? 0 : 1, keepAliveCount());
       }
-    } finally {
-      gate.complete(null);
     }
     until(() -> keepAliveCount() == 0);
   }
@@ -152,10 +148,39 @@ class FeedTest extends ClientFixture {
       readCount.set(0);
       gateway.publish(2);
       until(() -> pages.size() == FeedRuntime.DELIVERIES_MAX / 2);
-      int before = readCount.get();
       gate.complete(null);
       until(() -> pages.size() == 600);
-      assertEquals(before, readCount.get());
+      assertEquals(1, readCount.get());
+    }
+  }
+
+  @Test
+  void aFollowLeavesItsCounterWhileDeliverBlocksAndGetsItsErrorAfterwards() throws Exception {
+    var gate = new CompletableFuture<Void>();
+    var events = new LinkedBlockingQueue<String>();
+    Feed.Deliver<Long> deliver =
+        page -> {
+          events.add("began");
+          gate.get();
+          events.add("returned");
+        };
+    emptyFeed().follow("a", 0, deliver, error -> events.add(SeqError.codeOf(error)));
+    assertEquals("began", events.take());
+    client.close();
+    until(() -> gateway.openCount() == 0 && keepAliveCount() == 0);
+    gate.complete(null);
+    assertEquals(List.of("returned", "CLOSED"), List.of(events.take(), events.take()));
+  }
+
+  @Test
+  void aDeliveryFindsNoThreadLocalValueOfAnEarlierOne() throws Exception {
+    var buffer = ThreadLocal.withInitial(AtomicInteger::new);
+    var uses = new LinkedBlockingQueue<Integer>();
+    try (var feed = emptyFeed()) {
+      feed.follow("a", 0, page -> uses.add(buffer.get().addAndGet(1)), error -> {});
+      assertEquals(1, uses.take());
+      gateway.publish(2);
+      assertEquals(1, uses.take());
     }
   }
 

@@ -23,7 +23,7 @@ class SyncAsyncTest extends ClientFixture {
   private final Set<Thread> earlierThreads = Thread.getAllStackTraces().keySet();
 
   @Test
-  void waitingForNewsHoldsNoThread() throws Exception {
+  void waitingForNewsHoldsNoPlatformThread() throws Exception {
     try (var feed = emptyFeed()) {
       var polls = pollsOf(feed, POLL_COUNT);
       until(() -> channelCount() == POLL_COUNT);
@@ -34,7 +34,7 @@ class SyncAsyncTest extends ClientFixture {
   }
 
   @Test
-  void waitingForAnAbsentOwnerHoldsNoThreadAndEndsAtClose() throws Exception {
+  void waitingForAnAbsentOwnerHoldsNoPlatformThreadAndEndsAtClose() throws Exception {
     var absent = Collections.nCopies(1_000_000, error("LOADING UNAVAILABLE: no owner"));
     gateway.script("SEQ.STABLE", absent.toArray(String[]::new));
     var feed = emptyFeed();
