@@ -77,8 +77,7 @@ describe('syncMany', function () {
         const first = await feed.syncMany(cursors);
         const errors = first.errors.map(({ id, argument }) => [id, argument]);
         expect(rowsById(first), name).to.deep.equal({ [up!]: 'new' });
-        expect(errors, name).to.deep.equal(name === 'Node' ? [[down, undefined]] : []);
-        // An id whose owner is down may be in neither list, so the device polls until its cursor passes the row.
+        expect(errors, name).to.deep.equal([[down, undefined]]);
         let saved = cursorsAfter(cursors, first);
         const received = new Set<string>();
         await until(`the cursor of ${name} passes the row`, TAKEOVER_LIMIT_MS, async () => {

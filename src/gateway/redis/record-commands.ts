@@ -17,7 +17,7 @@ import { GatewayPoll } from '../polls.ts';
 import { targetAt, wholeAt } from './arguments.ts';
 import type { Words } from './parser.ts';
 import type { RedisCall } from './pipeline.ts';
-import { array, bulk, errorReply, OK, type Reply } from './reply.ts';
+import { array, bulk, errorReply, OK, REFUSED, type Reply } from './reply.ts';
 import type { RedisCommand, Session } from './session.ts';
 import { formatTicket, ifUnordered, parseId, parseTicket, type Ticket } from './ticket.ts';
 
@@ -218,19 +218,25 @@ function stable(words: Words, session: Session, now: Instant): Reply | RedisCall
   return { targets: targets(), isBlocking: waitMs > 0, isPoll: waitMs === 0, run };
 }
 
-/** An owner that is down must not hide the news of other counters, so its error is thrown only if there is none. */
+/**
+ * An owner that is down must not hide the news of other counters, so its error is thrown only if there is none.
+ * A feed takes a counter without a row for idle, so with `withRecent` that error gets a row, unless all counters fail.
+ */
 function newsOf(
   polls: readonly Poll<Target>[],
   answers: readonly (Outcome<'stable'> | undefined)[],
   { withRecent }: { readonly withRecent: boolean },
 ): Reply {
   const rows: Reply[] = [];
+  const hasOutageRows = withRecent && !answers.every((answer) => answer instanceof SeqError && answer.retryable);
   let outage: SeqError | undefined;
   for (const [at, { counter: target, after, token }] of polls.entries()) {
     const answer = answers[at];
     if (answer instanceof SeqError) {
-      if (answer.retryable) outage = answer;
-      else rows.push(array([bulk(target), errorReply(answer)]));
+      if (!answer.retryable) rows.push(array([bulk(target), errorReply(answer)]));
+      // redis-py would raise LOADING in the middle of the reply, and leave the rest unread.
+      else if (hasOutageRows) rows.push(array([bulk(target), errorReply(answer, REFUSED)]));
+      else outage = answer;
     } else if (answer !== undefined) {
       // `latest` may be above open reservations, so it is only ever shown and NEVER the next cursor.
       const { stable: upTo = after, latest, token: newToken = token } = answer;

@@ -200,6 +200,18 @@ describe('writers and readers on the Redis port', () => {
     expect(await redis.say('SEQ.STABLE KEY down 0 up 1')).to.equal('-LOADING TIMEOUT: no owner');
   });
 
+  it('SEQ.STABLE WITHRECENT reports an outage in the row of its counter, unless all counters have one', async () => {
+    const perform: FakeOwners['perform'] = ({ counter }) =>
+      counter === 'up'
+        ? Promise.resolve({ stable: 1n, recent: [] })
+        : Promise.reject(new SeqError('TIMEOUT', 'no owner'));
+    const redis = (await start(fakeBackend({ perform }))).connect();
+    const outage = ['down', '-REFUSED TIMEOUT: no owner'];
+    expect(await redis.say('SEQ.STABLE WITHRECENT KEY down 0 up 0')).to.deep.equal([outage, ['up', '1', []]]);
+    expect(await redis.say('SEQ.STABLE WITHRECENT KEY down 0 up 1')).to.deep.equal([outage]);
+    expect(await redis.say('SEQ.STABLE WITHRECENT KEY down 0 other 0')).to.equal('-LOADING TIMEOUT: no owner');
+  });
+
   it('ends a blocking read when its client disconnects, and answers it when the gateway stops', async () => {
     const { gateway, connect } = await start(backend);
     const [leaving, staying] = [connect(), connect()];
