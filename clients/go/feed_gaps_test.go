@@ -167,6 +167,21 @@ func TestAResumeListsAtMost200Ranges(t *testing.T) {
 	})
 }
 
+func TestAResumeTakesMemoryByItsLength(t *testing.T) {
+	allocations := func(resume string) float64 {
+		return testing.AllocsPerRun(100, func() { _, _ = seqsvr.PositionOf(resume) })
+	}
+	equal(t, allocations("r0.0-10000") < allocations("r0.0-1")+5, true)
+}
+
+func TestARowBetweenTwoRangesOfAResumeJoinsThem(t *testing.T) {
+	test(t, func(t *testing.T, g *gateway) {
+		g.on("SEQ.STABLE", stableRow("inbox", "5", array("2", "5", "12000")))
+		feed := openFeed(t, g, fixedRows(1, 3, 4, 5))
+		equal(t, brief(feed.Sync(t.Context(), "inbox", "r0.0-1.1-1.1-1", 0)), "[1 4] 1 r1.1-3 false")
+	})
+}
+
 func TestPositionOfAcceptsCursorsAndUnchangedResumes(t *testing.T) {
 	const highest = "9223372036854775807"
 	longest := "r7" + strings.Repeat(".1-50", 200)

@@ -1,7 +1,6 @@
 package seqsvr
 
 import (
-	"maps"
 	"slices"
 	"strconv"
 )
@@ -33,8 +32,8 @@ type paging[Row any] struct {
 	size    int
 	isEarly bool
 	cursor  int64
-	// sent has the numbers above the cursor that the device has received, with the count of their rows.
-	sent map[int64]int
+	// sent has the rows above the cursor that the device has received.
+	sent sentRows
 	// sentCount counts all those rows, and unstableCount the ones that were above the stable number at the last read.
 	sentCount, unstableCount int
 	// room is how many rows a read takes beyond those that the device has.
@@ -45,11 +44,9 @@ type paging[Row any] struct {
 
 // restart forgets all pages since the device's own position.
 func (p *paging[Row]) restart(start position) {
-	*p = paging[Row]{size: p.size, isEarly: p.isEarly, cursor: start.cursor, sent: map[int64]int{}, room: p.usualRoom()}
-	for _, seq := range start.early {
-		p.sent[seq] = 1
-	}
-	p.sentCount = len(start.early)
+	*p = paging[Row]{size: p.size, isEarly: p.isEarly, cursor: start.cursor, room: p.usualRoom()}
+	p.sent = newSentRows(start.early)
+	p.sentCount = p.sent.countAbove(0)
 }
 
 // usualRoom has an extra row, which shows whether the last number of a full page is complete.
@@ -65,7 +62,7 @@ func (p *paging[Row]) accepts(isStable bool) bool {
 
 // findsNothingNew reports whether a scan has found only rows that the device has, and cannot move its cursor.
 func (p *paging[Row]) findsNothingNew(found *scan[Row]) bool {
-	isNew := func(group rowGroup[Row]) bool { return p.sent[group.seq] == 0 }
+	isNew := func(group rowGroup[Row]) bool { return !p.sent.has(group.seq) }
 	return found.passed() == p.cursor && !slices.ContainsFunc(found.groups, isNew)
 }
 
@@ -73,8 +70,8 @@ func (p *paging[Row]) findsNothingNew(found *scan[Row]) bool {
 func (p *paging[Row]) cut(found *scan[Row]) (page Page[Row], isCut bool, err error) {
 	// A resume says which numbers the device has, but not how many rows share them.
 	for _, group := range found.groups {
-		if count := p.sent[group.seq]; count > 0 {
-			p.sent[group.seq] = max(count, len(group.rows))
+		if p.sent.has(group.seq) {
+			p.sent.add(group.seq, len(group.rows))
 		}
 	}
 	p.recount(found.safe)
@@ -95,7 +92,7 @@ func (p *paging[Row]) cut(found *scan[Row]) (page Page[Row], isCut bool, err err
 	}
 	p.hasRest = more && (passed > p.cursor || (acceptsRest && len(rows) > 0))
 	p.cursor, p.room = passed, p.usualRoom()
-	maps.DeleteFunc(p.sent, func(seq int64, _ int) bool { return seq <= passed })
+	p.sent.dropUpTo(passed)
 	p.recount(found.safe)
 	return p.pageOf(rows, more), true, nil
 }
@@ -107,7 +104,7 @@ func (p *paging[Row]) take(found *scan[Row], passed int64) (rows []Row, leftOut 
 		switch isEarly := group.seq > passed; {
 		case group.seq == leftOut:
 			return rows, leftOut
-		case isEarly && p.sent[group.seq] > 0:
+		case isEarly && p.sent.has(group.seq):
 			continue
 		case isEarly && !p.accepts(group.seq <= found.safe), len(rows) > 0 && len(rows)+len(group.rows) > p.size:
 			return rows, group.seq
@@ -130,20 +127,17 @@ func (p *paging[Row]) grow(seq int64) error {
 }
 
 func (p *paging[Row]) noteSent(seq int64, rowCount int, safe int64) {
-	p.sent[seq] = rowCount
+	p.sent.add(seq, rowCount)
 	if p.sentCount += rowCount; seq > safe {
 		p.unstableCount += rowCount
 	}
 }
 
 func (p *paging[Row]) recount(safe int64) {
-	p.sentCount, p.unstableCount = 0, 0
-	for seq, rowCount := range p.sent {
-		p.noteSent(seq, rowCount, safe)
-	}
+	p.sentCount, p.unstableCount = p.sent.countAbove(0), p.sent.countAbove(safe)
 }
 
 func (p *paging[Row]) pageOf(rows []Row, more bool) Page[Row] {
-	resume := resumeOf(p.cursor, slices.Sorted(maps.Keys(p.sent)))
+	resume := resumeOf(p.cursor, p.sent.ranges)
 	return Page[Row]{Rows: rows, Cursor: strconv.FormatInt(p.cursor, 10), Resume: resume, More: more}
 }

@@ -33,7 +33,7 @@ func PositionOf(resume any) (int64, error) {
 type position struct {
 	cursor int64
 	// early has ascending numbers. They only spare the device a repeat, and never move the cursor.
-	early []int64
+	early []numberRange
 	// resume is the text that the device has passed, or "" if that was a plain cursor.
 	resume string
 }
@@ -62,32 +62,26 @@ func parseResume(text string) (found position, isValid bool) {
 	parts := strings.Split(text[1:], ".")
 	last, isValid := parseNumber(parts[0])
 	found = position{cursor: last, resume: text}
+	var total int64
 	for _, part := range parts[1:] {
 		skippedText, countText, _ := strings.Cut(part, "-")
 		skipped, isInRange := parseNumber(skippedText)
 		count, _ := parseNumber(countText) // It has at most five digits.
-		if !isInRange || skipped > math.MaxInt64-last-count || len(found.early)+int(count) > sentRowsMax {
+		if total += count; !isInRange || skipped > math.MaxInt64-last-count || total > sentRowsMax {
 			return position{}, false
 		}
-		last += skipped
-		for range count {
-			last++
-			found.early = append(found.early, last)
-		}
+		last += skipped + count
+		found.early = append(found.early, numberRange{last - count + 1, last})
 	}
 	return found, isValid
 }
 
 // resumeOf takes at most sentRowsMax early numbers, all above the cursor, in ascending order.
-func resumeOf(cursor int64, early []int64) string {
-	text, last := fmt.Append(nil, "r", cursor), cursor
-	for rangeCount := 0; len(early) > 0 && rangeCount < resumeRangesMax; rangeCount++ {
-		count := 1
-		for count < len(early) && early[count] == early[count-1]+1 {
-			count++
-		}
-		text = fmt.Appendf(text, ".%d-%d", early[0]-last-1, count)
-		last, early = early[count-1], early[count:]
+func resumeOf(cursor int64, early []numberRange) string {
+	text, before := fmt.Append(nil, "r", cursor), cursor
+	for _, it := range early[:min(len(early), resumeRangesMax)] {
+		text = fmt.Appendf(text, ".%d-%d", it.first-before-1, it.last-it.first+1)
+		before = it.last
 	}
 	return string(text)
 }

@@ -50,7 +50,7 @@ const PACKAGE_LIVES_IN: Readonly<Record<string, RegExp>> = {
 };
 /** Same input, same output: no clock, no randomness, no waiting, no outside world. */
 const PURE = [
-  /^client\/(retry-policy|order-checker|feed\/paging|routing\/(table|reply-validator)|transport\/frame)/,
+  /^client\/(retry-policy|order-checker|feed\/(paging|sent-rows)|routing\/(table|reply-validator)|transport\/frame)/,
   /^(model|verify|store\/state)\//,
   /^raft\/(?!driver\/(driver|writer|pending))/,
   /^arbiter\/(?!arbiter|leader-term|operator-requests|port)/,

@@ -20,6 +20,8 @@ import redis.asyncio
 from support import LIMIT_S, eventually, fail, until
 
 import seqsvr
+from seqsvr._feed.position import parse_position
+from seqsvr._feed.sent_rows import SentRows
 from seqsvr._feed.threads import Scheduler, Threads
 from seqsvr._waiting import Latch
 
@@ -242,6 +244,14 @@ def test_cursor_passes_a_recent_number_only_with_its_row(gateway, client, trust_
     page = feed.sync("a")
     assert (page.rows, page.resume, seqsvr.position_of(resume)) == (rows, resume, page.cursor)
     assert feed.sync("a", resume).rows == []
+
+
+def test_resume_takes_memory_by_its_length():
+    sent = SentRows(parse_position("r0.0-5000.0-4998.1-1").early)
+    assert sent.ranges == [(1, 9_998), (10_000, 10_000)]
+    sent.add(9_999, 3)
+    sent.drop_up_to(10)
+    assert (sent.ranges, sent.count_above(9_998)) == ([(11, 10_000)], 4)
 
 
 @pytest.mark.parametrize(

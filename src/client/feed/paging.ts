@@ -1,6 +1,7 @@
 import { invalid } from '../../base/errors.ts';
 import { type Position, resumeOf, SENT_ROWS_MAX } from './position.ts';
 import type { Scan } from './scan.ts';
+import { SentRows } from './sent-rows.ts';
 
 /** How many rows may share a number. A page cannot end between them, so a read fails above this limit. */
 export const ROWS_PER_NUMBER_MAX = 10_000;
@@ -34,8 +35,8 @@ export interface PagingOptions<Row> {
 export class Paging<Row> {
   readonly #options: PagingOptions<Row>;
   #cursor: bigint;
-  /** The numbers above the cursor that the device has received, with the count of their rows. */
-  readonly #sent: Map<bigint, number>;
+  /** The rows above the cursor that the device has received. */
+  readonly #sent: SentRows;
   /** The counts of all those rows, and of the ones that were above the stable number at the last read. */
   #counts: { all: number; unstable: number };
   /** How many rows a read takes beyond those that the device has. */
@@ -45,8 +46,8 @@ export class Paging<Row> {
   constructor({ cursor, early }: Position, options: PagingOptions<Row>) {
     this.#options = options;
     this.#cursor = cursor;
-    this.#sent = new Map(early.map((seq) => [seq, 1]));
-    this.#counts = { all: early.length, unstable: 0 };
+    this.#sent = new SentRows(early);
+    this.#counts = { all: this.#sent.countAbove(cursor), unstable: 0 };
     this.#room = this.#usualRoom;
   }
 
@@ -90,8 +91,7 @@ export class Paging<Row> {
     let { firstLeftOut } = scan;
     const rows: Row[] = [];
     // A resume says which numbers the device has, but not how many rows share them.
-    for (const { seq, rows: found } of scan.groups)
-      if (found.length > (this.#sent.get(seq) ?? found.length)) this.#sent.set(seq, found.length);
+    for (const { seq, rows: found } of scan.groups) if (this.#sent.has(seq)) this.#sent.add(seq, found.length);
     this.#recount(safe);
     for (const { seq, rows: added } of scan.groups) {
       if (seq === firstLeftOut) break;
@@ -111,7 +111,7 @@ export class Paging<Row> {
       if (this.limit > limit || this.#grow(firstLeftOut, passed)) return undefined;
     const after = this.#cursor;
     this.#cursor = firstLeftOut !== undefined && firstLeftOut <= passed ? firstLeftOut - 1n : passed;
-    for (const seq of this.#sent.keys()) if (seq <= this.#cursor) this.#sent.delete(seq);
+    this.#sent.dropUpTo(this.#cursor);
     this.#recount(safe);
     this.#room = this.#usualRoom;
     const hasMoved = this.#cursor > after;
@@ -121,8 +121,7 @@ export class Paging<Row> {
   }
 
   #pageOf(rows: Row[], { more }: { readonly more: boolean }): Page<Row> {
-    const early = [...this.#sent.keys()].sort((one, other) => (one < other ? -1 : 1));
-    return { rows, cursor: String(this.#cursor), resume: resumeOf(this.#cursor, early), more };
+    return { rows, cursor: String(this.#cursor), resume: resumeOf(this.#cursor, this.#sent.ranges), more };
   }
 
   /** Rows that wait only for a recent gap do not count towards EARLY_ROWS_MAX. */
@@ -132,14 +131,13 @@ export class Paging<Row> {
   }
 
   #noteSent(seq: bigint, rowCount: number, safe: bigint): void {
-    this.#sent.set(seq, rowCount);
+    this.#sent.add(seq, rowCount);
     this.#counts.all += rowCount;
     if (seq > safe) this.#counts.unstable += rowCount;
   }
 
   #recount(safe: bigint): void {
-    this.#counts = { all: 0, unstable: 0 };
-    for (const [seq, rowCount] of this.#sent) this.#noteSent(seq, rowCount, safe);
+    this.#counts = { all: this.#sent.countAbove(0n), unstable: this.#sent.countAbove(safe) };
   }
 
   /** Raises the limit so that all rows of `seq` may fit. Returns false if they must wait for the cursor. */

@@ -2,6 +2,7 @@ import { invalid, show } from '../../base/errors.ts';
 import { SEQ_MAX } from '../../model/ids.ts';
 import { withArgument } from '../errors.ts';
 import { cursorOf, parseCursor, type SeqLike } from '../options.ts';
+import type { NumberRange } from './sent-rows.ts';
 
 /** How many early rows a device may have in all, with those that wait only for a recent gap. */
 export const SENT_ROWS_MAX = 10_000;
@@ -15,7 +16,7 @@ export interface Position {
   /** It has all rows up to this number. */
   readonly cursor: bigint;
   /** The numbers of its early rows, ascending. They only spare it a repeat, and never move the cursor. */
-  readonly early: readonly bigint[];
+  readonly early: readonly NumberRange[];
   /** The text that the device has passed, unless that was a plain cursor. */
   readonly resume: string | undefined;
 }
@@ -41,27 +42,22 @@ export function parsePosition(given: unknown): Position {
   const [head, ...ranges] = given.slice(1).split('.');
   const cursor = cursorOf(head);
   if (cursor === undefined) throw refusal();
-  const early: bigint[] = [];
-  let last = cursor;
+  const early: NumberRange[] = [];
+  let [last, total] = [cursor, 0n];
   for (const range of ranges) {
     const [skipped = 0n, count = 0n] = range.split('-').map(BigInt);
-    const end = last + skipped + count;
-    if (end > SEQ_MAX || early.length + Number(count) > SENT_ROWS_MAX) throw refusal();
-    for (last += skipped; last < end;) early.push(++last);
+    last += skipped + count;
+    total += count;
+    early.push({ first: last - count + 1n, last });
   }
+  if (last > SEQ_MAX || total > SENT_ROWS_MAX) throw refusal();
   return { cursor, early, resume: given };
 }
 
 /** `early` has at most SENT_ROWS_MAX numbers, all above the cursor, in ascending order. */
-export function resumeOf(cursor: bigint, early: readonly bigint[]): string {
-  const ranges: { readonly skipped: bigint; count: number }[] = [];
-  let last = cursor;
-  for (const seq of early) {
-    const current = ranges.at(-1);
-    if (current !== undefined && seq === last + 1n) current.count += 1;
-    else if (ranges.length < RESUME_RANGES_MAX) ranges.push({ skipped: seq - last - 1n, count: 1 });
-    else break;
-    last = seq;
-  }
-  return `r${cursor}${ranges.map(({ skipped, count }) => `.${skipped}-${count}`).join('')}`;
+export function resumeOf(cursor: bigint, early: readonly NumberRange[]): string {
+  const ranges = early
+    .slice(0, RESUME_RANGES_MAX)
+    .map(({ first, last }, at) => `.${first - (early[at - 1]?.last ?? cursor) - 1n}-${last - first + 1n}`);
+  return `r${cursor}${ranges.join('')}`;
 }

@@ -5,6 +5,7 @@ from typing import Any, cast
 from .._errors import ArgumentError
 from .position import SENT_ROWS_MAX, Position, resume_of
 from .scan import Row, Scan
+from .sent_rows import SentRows
 
 ROWS_PER_NUMBER_MAX = 10_000
 """A page cannot end between the rows of one number, so a read fails above this limit."""
@@ -47,9 +48,8 @@ class Paging:
         self.has_rest = False  # The last page has left out rows that the device may receive now.
         self._page_size = page_size
         self._early = early
-        # The numbers above the cursor that the device has received, with the count of their rows.
-        self._sent = dict.fromkeys(position.early, 1)
-        self._sent_count = len(self._sent)
+        self._sent = SentRows(position.early)  # The device's rows above the cursor.
+        self._sent_count = self._sent.count_above(0)
         self._unstable_count = 0  # Those rows that were above the stable number at the last read.
         # The extra row shows whether the last number of a full page is complete.
         self._room = page_size + 1
@@ -65,18 +65,19 @@ class Paging:
 
     def finds_nothing_new(self, scan: Scan) -> bool:
         """Tells whether a scan has only rows that the device has, and cannot move its cursor."""
-        return scan.passed == self.cursor and scan.groups.keys() <= self._sent.keys()
+        return scan.passed == self.cursor and all(seq in self._sent for seq in scan.groups)
 
     def page_of(self, rows: list[Row], *, more: bool) -> Page:
-        resume = resume_of(self.cursor, sorted(self._sent))
+        resume = resume_of(self.cursor, self._sent.ranges)
         return Page(rows=rows, cursor=str(self.cursor), resume=resume, more=more)
 
     def cut(self, scan: Scan) -> Page | None:
         """Makes a page from a complete scan. Returns None if that needs a higher limit."""
         passed, safe = scan.passed, scan.safe
         # A resume says which numbers the device has, but not how many rows share them.
-        for seq in self._sent.keys() & scan.groups.keys():
-            self._sent[seq] = max(self._sent[seq], len(scan.groups[seq]))
+        for seq, found in scan.groups.items():
+            if len(found) > 1 and seq in self._sent:
+                self._sent.add(seq, len(found))
         self._recount(safe)
         rows, left_out = self._take_rows(scan, passed)
         is_cut_short = 0 < left_out <= passed
@@ -85,7 +86,7 @@ class Paging:
             return None
         after = self.cursor
         self.cursor = left_out - 1 if is_cut_short else passed
-        self._sent = {seq: count for seq, count in self._sent.items() if seq > self.cursor}
+        self._sent.drop_up_to(self.cursor)
         self._recount(safe)
         self._room = self._page_size + 1
         more = is_cut_short or (left_out > 0 and self._early)
@@ -106,7 +107,7 @@ class Paging:
                 return rows, seq
             rows += added
             if is_early:
-                self._sent[seq] = len(added)
+                self._sent.add(seq, len(added))
                 self._sent_count += len(added)
                 self._unstable_count += len(added) if seq > scan.safe else 0
         return rows, scan.left_out
@@ -117,8 +118,8 @@ class Paging:
         return self._early and self._sent_count < SENT_ROWS_MAX and has_room
 
     def _recount(self, safe: int) -> None:
-        self._sent_count = sum(self._sent.values())
-        self._unstable_count = sum(count for seq, count in self._sent.items() if seq > safe)
+        self._sent_count = self._sent.count_above(0)
+        self._unstable_count = self._sent.count_above(safe)
 
     def _grow(self, seq: int, passed: int) -> bool:
         """Makes room for all rows of `seq`. Returns False if they must wait for the cursor."""

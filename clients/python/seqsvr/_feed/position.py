@@ -2,12 +2,13 @@
 
 import numbers
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from decimal import Decimal
 from typing import NamedTuple
 
 from .._errors import ArgumentError, checking
 from .._subscriptions import SEQ_MAX
+from .sent_rows import NumberRange
 
 SENT_ROWS_MAX = 10_000
 """How many early rows a device may have in all, with those that wait only for a recent gap."""
@@ -23,7 +24,7 @@ Cursor = str | int | None
 class Position(NamedTuple):
     cursor: int
     """The device has all rows up to this number."""
-    early: Sequence[int] = ()
+    early: Sequence[NumberRange] = ()
     """The numbers of its early rows, ascending. They only spare it a repeat."""
     resume: str | None = None
     """The text that the device has passed, unless that was a plain cursor."""
@@ -46,31 +47,25 @@ def parse_position(given: object) -> Position:
         raise refusal
     head, *ranges = given[1:].split(".")
     cursor = last = int(head)
-    early: list[int] = []
+    early: list[NumberRange] = []
+    total = 0
     for text in ranges:
         skipped, count = map(int, text.split("-"))
-        if len(early) + count > SENT_ROWS_MAX:
-            raise refusal
         last += skipped + count
-        early += range(last - count + 1, last + 1)
-    if last > SEQ_MAX:
+        total += count
+        early.append((last - count + 1, last))
+    if last > SEQ_MAX or total > SENT_ROWS_MAX:
         raise refusal
     return Position(cursor, early, given)
 
 
-def resume_of(cursor: int, early: Iterable[int]) -> str:
+def resume_of(cursor: int, early: Sequence[NumberRange]) -> str:
     """`early` has at most SENT_ROWS_MAX numbers, all above the cursor, in ascending order."""
-    ranges: list[list[int]] = []
-    last = cursor
-    for seq in early:
-        if ranges and seq == last + 1:
-            ranges[-1][1] += 1
-        elif len(ranges) < RESUME_RANGES_MAX:
-            ranges.append([seq - last - 1, 1])
-        else:
-            break
-        last = seq
-    return f"r{cursor}" + "".join(f".{skipped}-{count}" for skipped, count in ranges)
+    text, before = f"r{cursor}", cursor
+    for first, last in early[:RESUME_RANGES_MAX]:
+        text += f".{first - before - 1}-{last - first + 1}"
+        before = last
+    return text
 
 
 def parse_seq(name: str, value: object, advice: str = "") -> int:

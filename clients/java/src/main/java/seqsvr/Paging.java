@@ -2,7 +2,6 @@ package seqsvr;
 
 import java.util.ArrayList;
 import java.util.List;
-import java.util.TreeMap;
 
 /** Turns the results of one device's reads into pages. */
 final class Paging<Row> {
@@ -18,8 +17,8 @@ final class Paging<Row> {
   final boolean isEarly;
   private final int size;
 
-  /** The numbers above the cursor that the device has received, with the count of their rows. */
-  private final TreeMap<Long, Integer> sent = new TreeMap<>();
+  /** The rows above the cursor that the device has received. */
+  private final SentRows sent;
 
   private int sentCount;
 
@@ -38,8 +37,8 @@ final class Paging<Row> {
     this.size = size;
     this.isEarly = isEarly;
     cursor = position.cursor();
-    for (long seq : position.early()) sent.put(seq, 1);
-    sentCount = sent.size();
+    sent = new SentRows(position.early());
+    sentCount = sent.countAbove(0);
     room = usualRoom();
   }
 
@@ -54,7 +53,7 @@ final class Paging<Row> {
 
   /** Returns whether a scan has found only rows that the device has, and cannot move its cursor. */
   boolean findsNothingNew(Scan<Row> scan) {
-    return scan.passed() == cursor && sent.keySet().containsAll(scan.groups.keySet());
+    return scan.passed() == cursor && scan.groups.keySet().stream().allMatch(sent::has);
   }
 
   /** Returns the page of a device that has nothing to read. */
@@ -66,8 +65,8 @@ final class Paging<Row> {
   Feed.Page<Row> cut(Scan<Row> scan) {
     long passed = scan.passed();
     // A resume says which numbers the device has, but not how many rows share them.
-    scan.groups.forEach(
-        (seq, found) -> sent.computeIfPresent(seq, (key, count) -> Math.max(count, found.size())));
+    for (var group : scan.groups.entrySet())
+      if (sent.has(group.getKey())) sent.add(group.getKey(), group.getValue().size());
     recount(scan.safe);
     var rows = new ArrayList<Row>();
     long leftOut = take(scan, passed, rows);
@@ -77,7 +76,7 @@ final class Paging<Row> {
       return null;
     long after = cursor;
     cursor = isRestPassed ? leftOut - 1 : passed;
-    sent.headMap(cursor, true).clear();
+    sent.dropUpTo(cursor);
     recount(scan.safe);
     room = usualRoom();
     boolean more = isRestPassed || (leftOut > 0 && isEarly);
@@ -91,13 +90,14 @@ final class Paging<Row> {
       long seq = group.getKey();
       int count = group.getValue().size();
       if (seq == scan.leftOut) break;
-      if (seq > passed && sent.containsKey(seq)) continue;
+      if (seq > passed && sent.has(seq)) continue;
       if (seq > passed && !accepts(seq, scan.safe)) return seq;
       if (!rows.isEmpty() && rows.size() + count > size) return seq;
       rows.addAll(group.getValue());
       if (seq <= passed) continue;
-      sent.put(seq, count);
-      count(seq, count, scan.safe);
+      sent.add(seq, count);
+      sentCount += count;
+      if (seq > scan.safe) unstableCount += count;
     }
     return scan.leftOut;
   }
@@ -112,14 +112,8 @@ final class Paging<Row> {
   }
 
   private void recount(long safe) {
-    sentCount = 0;
-    unstableCount = 0;
-    sent.forEach((seq, rowCount) -> count(seq, rowCount, safe));
-  }
-
-  private void count(long seq, int rowCount, long safe) {
-    sentCount += rowCount;
-    if (seq > safe) unstableCount += rowCount;
+    sentCount = sent.countAbove(0);
+    unstableCount = sent.countAbove(safe);
   }
 
   /** Makes room for all rows of a number. Returns false if they must wait for the cursor. */
@@ -139,7 +133,7 @@ final class Paging<Row> {
   }
 
   private Feed.Page<Row> pageOf(List<Row> rows, boolean more) {
-    String resume = Position.resumeOf(cursor, sent.keySet());
+    String resume = Position.resumeOf(cursor, sent.ranges);
     return new Feed.Page<>(rows, Long.toString(cursor), resume, more);
   }
 }

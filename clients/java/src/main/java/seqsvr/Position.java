@@ -1,20 +1,20 @@
 package seqsvr;
 
-import java.util.ArrayList;
-import java.util.Collection;
-import java.util.List;
+import java.util.Map;
 import java.util.Objects;
+import java.util.SortedMap;
+import java.util.TreeMap;
 import java.util.regex.Pattern;
 
 /**
  * What a device has.
  *
  * @param cursor it has all rows up to this number
- * @param early the numbers of its early rows, ascending. They only spare it a repeat, and never
- *     move the cursor.
+ * @param early the ranges of its early rows, as the last number of each by its first. They only
+ *     spare it a repeat, and never move the cursor.
  * @param resume the text that the device has passed, or null if that was a plain cursor
  */
-record Position(long cursor, List<Long> early, String resume) {
+record Position(long cursor, Map<Long, Long> early, String resume) {
   /** How many early rows a device may have in all, with those that wait only for a recent gap. */
   static final int SENT_ROWS_MAX = 10_000;
 
@@ -32,21 +32,20 @@ record Position(long cursor, List<Long> early, String resume) {
     String text = Objects.toString(given, "0");
     if (text.startsWith("r")) return parseResume(text);
     if (CURSOR.matcher(text).matches() && Long.parseUnsignedLong(text) >= 0)
-      return new Position(Long.parseLong(text), List.of(), null);
+      return new Position(Long.parseLong(text), Map.of(), null);
     throw refusal("a cursor must be an integer from 0 to 2^63-1", text);
   }
 
-  /** {@code early} has at most SENT_ROWS_MAX numbers, all above the cursor, in ascending order. */
-  static String resumeOf(long cursor, Collection<Long> early) {
+  /** {@code early} has at most SENT_ROWS_MAX numbers, all above the cursor. */
+  static String resumeOf(long cursor, SortedMap<Long, Long> early) {
     var text = new StringBuilder("r").append(cursor);
-    long[] seqs = early.stream().mapToLong(Long::longValue).toArray();
-    long last = cursor;
-    for (int at = 0, rangeCount = 0; at < seqs.length && rangeCount < RESUME_RANGES_MAX; ) {
-      long first = seqs[at++];
-      while (at < seqs.length && seqs[at] == seqs[at - 1] + 1) at += 1;
-      text.append('.').append(first - last - 1).append('-').append(seqs[at - 1] - first + 1);
-      last = seqs[at - 1];
-      rangeCount += 1;
+    long before = cursor;
+    var ranges = early.entrySet().iterator();
+    for (int count = 0; count < RESUME_RANGES_MAX && ranges.hasNext(); count++) {
+      var range = ranges.next();
+      long first = range.getKey();
+      text.append('.').append(first - before - 1).append('-').append(range.getValue() - first + 1);
+      before = range.getValue();
     }
     return text.toString();
   }
@@ -57,14 +56,17 @@ record Position(long cursor, List<Long> early, String resume) {
     String[] words = text.substring(1).split("[.-]");
     long cursor = Long.parseUnsignedLong(words[0]);
     if (cursor < 0) throw refusal(rule, text);
-    var early = new ArrayList<Long>();
+    var early = new TreeMap<Long, Long>();
     long last = cursor;
+    int total = 0;
     for (int at = 1; at < words.length; at += 2) {
       long skipped = Long.parseUnsignedLong(words[at]);
       int count = Integer.parseInt(words[at + 1]);
       boolean overflows = skipped < 0 || skipped > Long.MAX_VALUE - last - count;
-      if (overflows || early.size() + count > SENT_ROWS_MAX) throw refusal(rule, text);
-      for (last += skipped; count > 0; count--) early.add(++last);
+      total += count;
+      if (overflows || total > SENT_ROWS_MAX) throw refusal(rule, text);
+      last += skipped + count;
+      early.put(last - count + 1, last);
     }
     return new Position(cursor, early, text);
   }

@@ -12,6 +12,7 @@ import static seqsvr.FakeGateway.news;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.TreeMap;
 import java.util.concurrent.ConcurrentSkipListSet;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.stream.LongStream;
@@ -100,14 +101,24 @@ class RecentNumbersTest extends ClientFixture {
 
   @Test
   void resumeListsItsFirstRanges() {
-    var early = List.of(12L, 13L, 14L, 20L);
+    var early = new TreeMap<>(Map.of(12L, 14L, 20L, 20L));
     assertEquals("r10.1-3.5-1", Position.resumeOf(10, early));
     assertEquals(early, Position.parse("r10.1-3.5-1").early());
     assertEquals("10", Feed.positionOf("r10.1-3.5-1"));
     assertEquals("0", Feed.positionOf(null));
-    var odd = LongStream.range(0, 300).mapToObj(at -> 2 * at + 1).toList();
-    var kept = Position.parse(Position.resumeOf(0, odd)).early();
-    assertEquals(odd.subList(0, Position.RESUME_RANGES_MAX), kept);
+    var odd = new SentRows(Map.of());
+    LongStream.range(0, 300).forEach(at -> odd.add(2 * at + 2, 1));
+    assertEquals("r0" + ".1-1".repeat(200), Position.resumeOf(0, odd.ranges));
+  }
+
+  @Test
+  void resumeTakesMemoryByItsLength() {
+    var sent = new SentRows(Position.parse("r0.0-5000.0-4998.1-1").early());
+    assertEquals(Map.of(1L, 9_998L, 10_000L, 10_000L), sent.ranges);
+    sent.add(9_999, 3);
+    sent.dropUpTo(10);
+    assertEquals(Map.of(11L, 10_000L), sent.ranges);
+    assertEquals(4, sent.countAbove(9_998));
   }
 
   @ParameterizedTest
