@@ -60,7 +60,12 @@ final class Feeds {
   }
 
   private static void pageAndWait(String inbox) throws Exception {
-    var feed = feedOf(Feeds::read).pageSize(2).concurrency(4).trustSettles(true).timeout(Duration.ofSeconds(20));
+    var feed =
+        feedOf(Feeds::read)
+            .pageSize(2)
+            .concurrency(4)
+            .trustSettles(true)
+            .timeout(Duration.ofSeconds(20));
     equal(feed.sync(inbox, null), new Feed.Page<>(List.of(), "0", false));
     for (int count = 0; count < 3; count++) send(inbox);
     for (Object cursor : new Object[] {null, "0", 0, 0L})

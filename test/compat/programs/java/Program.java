@@ -147,7 +147,8 @@ final class Program {
           if (seq > 1) throw rollback;
           equal(take(ranges).upTo(), seq);
         };
-    var late = errorOf(SeqClient.LateException.class, () -> client.repeatable().write(uid(6), store));
+    var late =
+        errorOf(SeqClient.LateException.class, () -> client.repeatable().write(uid(6), store));
     equal(late.getCause(), rollback);
   }
 

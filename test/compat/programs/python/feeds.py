@@ -65,7 +65,12 @@ def page_and_wait(client: Client, pool: ThreadPoolExecutor) -> None:
     inbox = f"paged/{UID}"
     feed = client.feed(read=read, page_size=2, concurrency=4, trust_settles=True, timeout_s=20)
     assert isinstance(feed, Feed)
-    assert json.loads(json.dumps(feed.sync(inbox))) == {"rows": [], "cursor": "0", "resume": "r0", "more": False}
+    assert json.loads(json.dumps(feed.sync(inbox))) == {
+        "rows": [],
+        "cursor": "0",
+        "resume": "r0",
+        "more": False,
+    }
     for _ in range(3):
         send(client, inbox)
     for cursor in None, 0, "0":

@@ -124,7 +124,10 @@ def write_late(client: Client, follower: Follower) -> None:
             raise rollback
         read_until(ranges, seq)
 
-    assert error_of(LateError, lambda: client.write(UID + 6, store, repeatable=True)).__cause__ is rollback
+    assert (
+        error_of(LateError, lambda: client.write(UID + 6, store, repeatable=True)).__cause__
+        is rollback
+    )
 
 
 def main() -> None:
