@@ -319,12 +319,12 @@ export class TestCluster {
     }
   }
 
-  /** Resolves to true if the cluster exists. A released store lacks the call, and creates its cluster by itself. */
+  /** Resolves to true if the cluster exists. It asks each store that waits, and only their leader accepts. */
   async #tryCreate(): Promise<boolean> {
     for (const name of this.storeNames.filter((store) => this.isRunning(store))) {
       const status = await this.storeStatus(name).catch(() => undefined);
       if (status?.routingVersion !== undefined) return true;
-      if (status?.raftRole !== 'leader') continue;
+      if (status?.awaitsCreation !== true) continue;
       const channel = this.#pool.to(this.addressOf(name));
       const reply = await channel
         .call(AdminServiceService.createCluster, {}, { timeoutMs: ASK_LIMIT_MS })
