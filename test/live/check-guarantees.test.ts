@@ -24,10 +24,8 @@ describe('seqctl check guarantees', function () {
     return node;
   }
 
-  const argsFor = (port: number, ...flags: string[]) => [
-    ...['check', 'guarantees', '--endpoints', `127.0.0.1:${port}`, '--history', history],
-    ...flags,
-  ];
+  const argsFor = (port: number, ...flags: string[]) =>
+    ['check', 'guarantees', '--endpoints', `127.0.0.1:${port}`, '--history', history].concat(flags);
   const numberCount = () => (existsSync(history) ? readFileSync(history, 'utf8').split('"numbers"').length - 1 : 0);
 
   it('reports a crash in its timeline, and gives its verdict after Ctrl-C', async () => {

@@ -1,6 +1,7 @@
 import { expect } from 'chai';
 import { type Database, insert, markBlock, outcomeOf, raise, tryRaise } from '../harness/processes/mark-database.ts';
 import type { Product, SqlPool } from '../harness/processes/sql-pool.ts';
+import { valueOf } from './rules.ts';
 
 const UNUSUAL_NAMES = 'loop|new|state|a b|o\'brien|a"b|a`b|a,b|100%s|a?|a;b|--|/*|//|$$|é'.split('|');
 const REFUSED_BY_POSTGRES = ['$body$'];
@@ -208,9 +209,9 @@ export function describeCoverage(product: Product, current: () => Database, vers
   /** Returns a session of a role that owns the table and its trigger, and from which a policy hides every row. */
   async function ownerUnderPolicy(): Promise<SqlPool> {
     const [role, session] = [roleOf(database), database.connect()];
-    const [trigger] = await admin.query("SELECT tgfoid::regproc::text FROM pg_trigger WHERE tgname ~ '^seqsvr_keep'");
+    const trigger = await valueOf(admin, "(SELECT tgfoid::regproc FROM pg_trigger WHERE tgname ~ '^seqsvr_keep')");
     await admin.query(`CREATE ROLE ${role}; GRANT USAGE ON SCHEMA seqsvr_mark TO ${role};
-      GRANT ALL ON ALL TABLES IN SCHEMA seqsvr_mark TO ${role}; ALTER FUNCTION ${trigger!['tgfoid']} OWNER TO ${role};
+      GRANT ALL ON ALL TABLES IN SCHEMA seqsvr_mark TO ${role}; ALTER FUNCTION ${trigger} OWNER TO ${role};
       ALTER TABLE messages OWNER TO ${role}, ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY`);
     await session.query(`SET ROLE ${role}`);
     return session;

@@ -38,7 +38,7 @@ describe('ConsoleHandler', () => {
 
   it('finds the section of a uid or key for those who may read the overview', async () => {
     const find = async (query: string) =>
-      JSON.parse(String((await handler.answer(requestOf(`GET /console/api/section?${query}`), undefined)).body));
+      JSON.parse((await handler.answer(requestOf(`GET /console/api/section?${query}`), undefined)).body as string);
     expect(await find('uid=4294967295')).to.deep.equal({ counter: 'uid 4294967295', section: 42_949 });
     expect((await find('key=orders')).section).to.be.at.least(42_950);
     for (const query of ['uid=4294967296', 'uid=x', 'key=', ''])
