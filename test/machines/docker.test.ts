@@ -65,6 +65,7 @@ describe('Docker in an emulated machine', function () {
 
   it(`upgrades the manual's container from ${PREVIOUS.version} without a gap`, async () => {
     await engine.run(START);
+    await createIn('docker exec seqsvr');
     expectSeq(await next(), 1n);
     await engine.run(`docker stop seqsvr; docker rm seqsvr; ${LOAD_IMAGE}`);
     await engine.run(`${START} --require-data`);
@@ -108,7 +109,8 @@ describe('Docker in an emulated machine', function () {
 
   it('runs, backs up and restores the Compose file of one node', async () => {
     const [file, name] = ['deploy/compose/single/docker-compose.yml', 'seqsvr-single-seqsvr-1'];
-    await engine.run(`docker compose -f ${file} up -d; docker exec ${name} seqctl cluster create --yes --timeout 5m`);
+    await engine.run(`docker compose -f ${file} up -d`);
+    await createIn(`docker exec ${name}`);
     expectSeq(await next(), 1n);
     await expectHealthy(1);
     await engine.run(`${OLD_BACK_UP.replaceAll('NAME', name)}; ${HAND_OVER.replace('BACKUP', 'old-backup/*.snap')}`);
@@ -120,6 +122,7 @@ describe('Docker in an emulated machine', function () {
   it('keeps the numbers under Compose through an upgrade, a crash and a reboot (long)', async () => {
     const compose = 'docker compose -f deploy/compose/single/docker-compose.yml';
     await engine.run(`${compose} down --volumes; docker tag seqsvr:previous seqsvr:local; ${compose} up -d`);
+    await createIn(`${compose} exec seqsvr`);
     expectSeq(await next(), 1n);
     await engine.run(`${LOAD_IMAGE}; ${compose} up -d`);
     expectSeq(await next(), 2n);
@@ -141,6 +144,7 @@ describe('Docker in an emulated machine', function () {
 
       it(`is healthy after an upgrade from ${PREVIOUS.version}`, async () => {
         await engine.run(`docker tag seqsvr:previous seqsvr:local; ${compose} up -d`);
+        await createIn(`${compose} exec ${service}-1`);
         expectSeq(await next(), 1n);
         await expectOrderAcross(() => engine.run(`${LOAD_IMAGE}; ${compose} up -d`));
         const manifest = await engine.run(`${compose} exec ${service}-3 cat /opt/seqsvr/package.json`);
@@ -179,6 +183,11 @@ async function diskWithPreviousRelease({ folder, baseLayer }: { folder: string; 
   await engine.shutDown();
   renameSync(disk, cached);
   return cached;
+}
+
+/** `exec` is the command that runs a program in a container of the cluster. */
+function createIn(exec: string): Promise<string> {
+  return engine.run(`${exec} seqctl cluster create --yes --timeout 5m`);
 }
 
 /** Waits with a read, because a repeated allocation could skip a number. */
