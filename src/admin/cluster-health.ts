@@ -11,6 +11,7 @@ import type { Version } from '../rpc/gen/seqsvr/v1/common.ts';
 import { discoverStatus } from './discovery.ts';
 import { dataFaultsOf, type Voter } from './store-data.ts';
 import { tokensIn, tokenWarnings } from './token-warnings.ts';
+import { IS_STARTING } from '../rpc/misdirected.ts';
 
 /** A node's status, or the error from requesting it. */
 export interface NodeAnswer {
@@ -602,8 +603,12 @@ function allocRow(member: AllocName, answer: NodeAnswer | undefined): NodeView {
   const status = answer?.status;
   const alloc = status?.role?.$case === 'alloc' ? status.role.value : undefined;
   const absent = member.state === 'gone' ? 'gone' : 'unreachable';
+  const row = baseRow({ name: member.id, role: 'alloc', address: member.address }, status, answer);
+  // The stores list it as gone until it registers, which needs a leader.
+  if (!member.isRemoved && answer?.error.endsWith(`${member.id} ${IS_STARTING}`))
+    return { ...row, error: undefined, state: 'noLease' };
   return {
-    ...baseRow({ name: member.id, role: 'alloc', address: member.address }, status, answer),
+    ...row,
     state: alloc === undefined ? absent : alloc.isServing ? 'serving' : 'noLease',
     condition: conditionOf(member, alloc?.allocId === member.id && alloc.isServing),
     sections: alloc?.sectionCount,

@@ -77,8 +77,11 @@ export function misdirected(mismatch: 'cluster' | 'node', message: string, endpo
   });
 }
 
+/** Ends the message of a node that refuses a call only because it has not registered or joined yet. */
+export const IS_STARTING = 'is starting and does not know its cluster yet';
+
 function startingError(node: string): SeqError {
-  return new SeqError('UNAVAILABLE', `${node} is starting and does not know its cluster yet`, {
+  return new SeqError('UNAVAILABLE', `${node} ${IS_STARTING}`, {
     definite: true,
     retryAfterMs: STARTING_RETRY_AFTER_MS,
   });

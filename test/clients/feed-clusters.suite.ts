@@ -44,7 +44,7 @@ describe('syncMany', function () {
     await runScenarios(started, started.allocNames.find((name) => name !== active)!);
   });
 
-  it(`fails like sync and follow in every language on a node of ${PREVIOUS_RELEASE.version}`, async function () {
+  it(`serves sync, follow and syncMany in every language on a node of ${PREVIOUS_RELEASE.version}`, async function () {
     const { main } = await releasedOrSkip(this, PREVIOUS_RELEASE);
     for (const [name, backend] of backendsOf(await start({ ...ONE_NODE, program: main }), 'alloc-1')) {
       const { a, open, write } = new Scene(backend);
@@ -55,7 +55,7 @@ describe('syncMany', function () {
         follow: await outcomeOf(feed.follow(a, '0').next()),
         syncMany: await outcomeOf(feed.syncMany({ [a]: '0' })),
       };
-      expect(outcomes, name).to.deep.equal({ sync: 'PROTOCOL', follow: 'PROTOCOL', syncMany: 'PROTOCOL' });
+      expect(outcomes, name).to.deep.equal({ sync: 'ok', follow: 'ok', syncMany: 'ok' });
     }
   });
 

@@ -264,8 +264,7 @@ describe('another installation of the chart:', function () {
     const cluster = await emptyCluster();
     const released = await provide(this, cluster, PREVIOUS_RELEASE);
     const install = procedureOf('Install').replace('deploy/helm', `${released}/helm`);
-    // The released stores create their cluster by themselves.
-    await cluster.run(install.replace(/^.* cluster create .*$/m, ''));
+    await cluster.run(install);
     await untilReady(cluster, 6);
     await cluster.run(`${procedureOf('Connect an application')}\nseqctl cluster can-stop seqsvr-store-0 --wait`);
     expect(tagsOf(cluster)).to.deep.equal([PREVIOUS_RELEASE.version]);

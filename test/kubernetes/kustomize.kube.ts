@@ -131,7 +131,7 @@ describe('kustomize:', function () {
   async function install(context: Mocha.Context, apply: string): Promise<string> {
     const resources = [`../${await provide(context, cluster, PREVIOUS_RELEASE)}/k8s/base`];
     const old = overlay('old', { resources, images: [{ name: 'seqsvr', newTag: PREVIOUS_RELEASE.version }] });
-    await cluster.run(`${apply} -k ${old}`);
+    await cluster.run(`${apply} -k ${old}; ${CREATE}`);
     await untilReady(cluster, 6);
     // Answers from before the pods existed have then expired.
     await pause(cluster.dnsCacheMs);

@@ -180,7 +180,7 @@ async function releasedFile(test: Mocha.Context, { isPostgres }: Database, relea
   return run(['git', 'show', `${commit}:examples/fence/mark-${isPostgres ? 'postgresql' : 'mysql'}.sql`]);
 }
 
-/** Counts the readers' procedures that are newer than release 0.11.0. */
+/** Counts the readers' procedures that are newer than release 0.12.0. */
 async function revisedCount({ admin }: Database): Promise<number> {
   const sql = `SELECT 1 FROM information_schema.routines
     WHERE routine_schema = DATABASE() AND routine_type = 'PROCEDURE' AND routine_comment LIKE '%revision 3'`;

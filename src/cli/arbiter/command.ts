@@ -216,7 +216,7 @@ function arbiterPause(
       streams.output.talk(
         "no sections are reassigned, not even those of a failed AllocSvr, until 'seqctl arbiter resume'",
       );
-    const word = policy.isPaused ? 'paused' : 'not paused';
+    const word = policy.isPaused ? 'paused' : isChange ? 'resumed' : 'not paused';
     print(streams.output, args.output, {
       kind: 'Policy',
       body: { policy },

@@ -52,6 +52,7 @@ type LevelAction = (typeof LEVEL_ACTIONS)[number];
 export const clusterCommand = defineNoun({
   options: CONNECTION_OPTIONS,
   examples: { '$0 cluster status -o json': 'Print cluster status as JSON' },
+  lookAt: 'cluster status',
   seeAlso: ['endpoint status', 'member list', 'alloc list', 'arbiter status'],
   commands: [
     defineCommand({

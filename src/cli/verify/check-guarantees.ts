@@ -13,7 +13,9 @@ import { parseInRange, parseTime } from '../connect/ranges.ts';
 import { type ClusterSession, withSession } from '../connect/session.ts';
 import type { Streams } from '../print/terminal.ts';
 import { verify } from './command.ts';
-import { CHECK_KEYS, recordCalls } from './recorder.ts';
+import { recordCalls } from './recorder.ts';
+import { checkKey, checkKeysOf } from './check-keys.ts';
+import { fetchTable } from '../../admin/cluster-search.ts';
 
 /** The final check holds the whole history in memory, at about 500 bytes for each call. */
 const CALLS_MAX = 500_000;
@@ -77,9 +79,10 @@ async function checkGuarantees(args: GuaranteesArgs, streams: Streams): Promise<
   const { faults, isInterrupted } = await withSession(args, async (session) => {
     // A cluster that is down, has no keys or denies this caller is an error, and no verdict.
     const client = await session.newClient({ strict: args.strict });
-    await client.key(CHECK_KEYS[0]).next();
+    await client.key(checkKey(0)).next();
     await client.close();
-    return record(session, args, streams);
+    const keys = checkKeysOf(await fetchTable(args.endpoints, { ...args, pool: session.pool, clock }));
+    return record(session, { ...args, keys }, streams);
   });
   if (faults.length === 0) streams.output.talk('no call was slow or failed, and no counter jumped');
   for (const fault of faults) streams.output.talk(faultLine(fault));
@@ -90,7 +93,7 @@ async function checkGuarantees(args: GuaranteesArgs, streams: Streams): Promise<
 
 async function record(
   { endpoints, wire }: ClusterSession,
-  { durationMs, rate, history, strict, timeoutMs }: GuaranteesArgs,
+  { durationMs, rate, history, strict, timeoutMs, keys }: GuaranteesArgs & { readonly keys: readonly string[] },
   { output, terminal }: Streams,
 ): Promise<{ readonly faults: readonly Fault[]; readonly isInterrupted: boolean }> {
   const { SeqClient } = await import('../../client/client.ts');
@@ -122,6 +125,7 @@ async function record(
   await recordCalls({
     clock,
     random,
+    keys,
     rate,
     signal: stop.signal,
     newClient: () => SeqClient.lazy({ endpoints, timeoutMs, strict, wire, onWarning: () => undefined }),

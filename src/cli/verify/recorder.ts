@@ -4,8 +4,6 @@ import { fraction, type Random } from '../../base/random.ts';
 import type { SeqClient } from '../../client/client.ts';
 import type { KeyOperation, RecordedOutcome } from '../../verify/history.ts';
 
-/** Few keys make the calls of different callers meet. */
-export const CHECK_KEYS = ['seqctl-check/0', 'seqctl-check/1', 'seqctl-check/2'] as const;
 const CALLER_COUNT = 6;
 /**
  * Half of the callers get a new client this often, as restarted applications do. A client stays with the cluster that
@@ -18,6 +16,7 @@ const CURRENT_SHARE = 0.1;
 export interface RecorderOptions {
   readonly clock: Clock;
   readonly random: Random;
+  readonly keys: readonly string[];
   /** Returns a client that connects at its first call. */
   readonly newClient: () => Pick<SeqClient, 'key' | 'close'>;
   /** Calls per second of all callers together. They make fewer while calls are slow. */
@@ -28,9 +27,9 @@ export interface RecorderOptions {
   readonly onOperation: (operation: KeyOperation) => void;
 }
 
-/** Lets several callers take and read the numbers of CHECK_KEYS until the signal. Rejects only if a callback throws. */
+/** Lets several callers take and read the numbers of the keys until the signal. Rejects only if a callback throws. */
 export async function recordCalls(options: RecorderOptions): Promise<void> {
-  const { clock, random, newClient, rate, onOperation } = options;
+  const { clock, random, keys, newClient, rate, onOperation } = options;
   const failure = new AbortController();
   const signal = AbortSignal.any([options.signal, failure.signal]);
   const startMs = clock.nowMs();
@@ -57,7 +56,7 @@ export async function recordCalls(options: RecorderOptions): Promise<void> {
   }
 
   async function record(client: Pick<SeqClient, 'key'>, caller: string): Promise<void> {
-    const key = CHECK_KEYS[Math.floor(fraction(random) * CHECK_KEYS.length)] ?? CHECK_KEYS[0];
+    const key = keys[Math.floor(fraction(random) * keys.length)] ?? '';
     const call = fraction(random) < CURRENT_SHARE ? 'current' : 'next';
     const invokedNs = nowNs();
     const outcome = await outcomeOf(client, { key, call, signal });

@@ -10,6 +10,16 @@ function clusterWith(progress: Partial<StoreMember>) {
 }
 
 describe('viewOf', () => {
+  it('does not call an AllocSvr gone that runs and cannot register', () => {
+    const allocs = leaderAmong(sampleOf().answers)!.allocs.map((alloc) => ({ ...alloc, state: 'gone' }));
+    const sample = sampleOf({ silent: ['s1', 'a1', 'a2'], store: { allocs } });
+    const error = 'a1 is starting and does not know its cluster yet';
+    const answers = sample.answers.map((answer) => (answer.address.startsWith('a1') ? { ...answer, error } : answer));
+    const { nodes, warnings } = viewOf({ ...sample, answers });
+    expect(nodes.filter(({ role }) => role === 'alloc').map(({ state }) => state)).to.deep.equal(['noLease', 'gone']);
+    expect(warnings.join()).to.include('a2 is absent').and.not.include('a1');
+  });
+
   for (const [title, isBehind, problems] of [
     [
       'reports a member that its leader calls behind',
