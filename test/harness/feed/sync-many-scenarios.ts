@@ -208,6 +208,20 @@ const LIMITS: Scenarios = {
     expect([rowsById(result), result.more]).to.deep.equal([{ [a]: 'a,b,c,d' }, true]);
   },
 
+  async 'syncMany stays partial until the device has all rows behind a gap'({ a, open, begin, write }) {
+    const commit = await begin(a);
+    for (const name of 'abcdefghij') await write(a, name);
+    const feed = await open({ pageSize: 4 });
+    const calls = [];
+    for (let resume = '0', partial = true; partial && calls.length < 9;) {
+      const result = await feed.syncMany({ [a]: resume });
+      [resume, partial] = [result.pages[0]?.resume ?? resume, result.partial];
+      calls.push(`${rowsById(result)[a]} ${result.more}`);
+    }
+    await commit();
+    expect(calls).to.deep.equal(['a,b,c,d false', 'e,f,g,h false', 'i,j false']);
+  },
+
   async 'syncMany reads 100 ids, and sets more only if a cursor has moved'({ a, table, open, begin }) {
     // As after a crash, the counter is above every cursor, and nothing new is stable.
     const commit = await begin(a);
