@@ -182,8 +182,10 @@ export function describeCoverage(product: Product, current: () => Database, vers
       await admin.query('CREATE TABLE high PARTITION OF parts DEFAULT');
       for (const seq of [101, 102]) await insert(admin, seq, { table: 'parts' });
       await admin.query('UPDATE parts SET seq = seq + 100');
-      for (const sql of ['DELETE FROM high', 'UPDATE parts SET seq = 300; DELETE FROM parts', 'TRUNCATE low'])
+      for (const sql of ['DELETE FROM high', 'UPDATE parts SET seq = 300; DELETE FROM parts', 'TRUNCATE parts'])
         expect(await tryQuery(sql), sql).to.equal('23514');
+      await insert(admin, 103, { table: 'parts' });
+      expect(await tryQuery('TRUNCATE low')).to.equal('23514');
     });
 
     it('refuses a table with a child that inherits, until that is protected too', async () => {

@@ -70,10 +70,7 @@ export const SHARING_MUTANTS: readonly Mutant[] = [
     file: 'rpc/server/listener.ts',
     from: 'this.#options.isShared ||',
     to: '',
-    test: [
-      'rpc/server/limiters.test.ts',
-      'with isShared closes an abusive connection and throttles new ones instead of blocking',
-    ],
+    test: ['rpc/server/limiters.test.ts', 'floods PING frames, but blocks no address'],
   }),
   mutant('node-is-blocked', {
     rule: 'no node blocks a peer that has proved the role alloc or gateway',

@@ -395,9 +395,20 @@ describe('limiters of a gRPC server', () => {
     await http2();
   });
 
+  const pings = (count: number): Buffer =>
+    Buffer.concat(Array.from({ length: count }, () => frame({ type: TYPES.ping, payload: Buffer.alloc(8) })));
+
+  it('with isShared closes a connection that floods PING frames, but blocks no address', async () => {
+    server.cut();
+    await start({ isShared: true });
+    const offender = await dial();
+    const end = cut(offender);
+    offender.write(Buffer.concat([GREETING, pings(CONTROL_FRAMES_PER_TURN_MAX + 1)]));
+    await end;
+    expect([connections().faultyCount, connections().blockedCount, blocked]).to.deep.equal([1, 0, []]);
+  });
+
   it('closes a connection that floods PING frames, and temporarily blocks its address', async () => {
-    const pings = (count: number): Buffer =>
-      Buffer.concat(Array.from({ length: count }, () => frame({ type: TYPES.ping, payload: Buffer.alloc(8) })));
     const honest = await dial();
     honest.write(Buffer.concat([GREETING, pings(CONTROL_FRAMES_PER_TURN_MAX / 2)]));
     await once(honest, 'data');
@@ -413,13 +424,15 @@ describe('limiters of a gRPC server', () => {
 
   /**
    * Sends rounds of calls that are reset in the read that opens them, until the server has read all or closes the
-   * connection. The answer to a PING shows that a round was read.
+   * connection. The answer to a PING shows that a round was read. `stride` leaves out ids, as Node does with the
+   * streams that it refuses.
    */
-  async function resetCalls(socket: Socket, { count, perRound = 64 }: { count: number; perRound?: number }) {
+  async function resetCalls(socket: Socket, { count, stride = 1 }: { count: number; stride?: number }) {
+    const perRound = 64;
     const [headers, mark] = [callHeaders(RouteServiceService.getRoute.path), Buffer.from('all read')];
     socket.write(GREETING);
-    for (let first = 0; first < count && !socket.destroyed; first += perRound) {
-      const calls = Array.from({ length: perRound }, (_, at) => 2 * (first + at) + 1).flatMap((stream) => [
+    for (let first = 0; first < count && !socket.destroyed; first += perRound * stride) {
+      const calls = Array.from({ length: perRound }, (_, at) => 2 * (first + at * stride) + 1).flatMap((stream) => [
         headerFrames(headers, stream),
         frame({ type: TYPES.rstStream, stream, payload: Buffer.of(0, 0, 0, constants.NGHTTP2_CANCEL) }),
       ]);
@@ -439,13 +452,10 @@ describe('limiters of a gRPC server', () => {
     expect([socket.destroyed, connections().faultyCount, blocked, floods]).to.deep.equal([false, 0, [], []]);
   });
 
-  for (const [what, perRound] of Object.entries({
-    'sees each': 64,
-    'sees only some, above its limit of streams': 1_000,
-  })) {
+  for (const [what, stride] of Object.entries({ 'sees each': 1, 'sees only some': 100 })) {
     it(`closes a connection for a flood of resets of which it ${what}, and reports that`, async () => {
       const socket = await dial();
-      await resetCalls(socket, { count: 2 * RESET_RATE.burst, perRound });
+      await resetCalls(socket, { count: 2 * RESET_RATE.burst, stride });
       expect([socket.destroyed, connections().faultyCount, floods]).to.deep.equal([true, 1, ['127.0.0.1']]);
       await untilTrue(() => server.stats.calls.openCount === 0);
     });
