@@ -2,7 +2,7 @@ import { once } from 'node:events';
 import { connect, constants } from 'node:http2';
 import { credentials, status } from '@grpc/grpc-js';
 import { expect } from 'chai';
-import { SeqServiceClient, SeqServiceService } from '../../src/rpc/gen/seqsvr/v1/seq.ts';
+import { NextRequest, SeqServiceClient, SeqServiceService } from '../../src/rpc/gen/seqsvr/v1/seq.ts';
 import { freeServePort, ServedNode } from '../harness/cluster/served-node.ts';
 import { temporaryFolder } from '../harness/temporary-folder.ts';
 import { pause, untilTrue } from '../harness/until.ts';
@@ -46,7 +46,10 @@ describe('the gRPC port of a node whose client cancels calls', function () {
           for (const call of calls) call.cancel();
         }
         await pause(1_000);
+        const request = { ...NextRequest.decode(new Uint8Array()), count: 1 };
+        const later = await new Promise((resolve) => stub.next(request, resolve));
         stub.close();
+        expect(later, 'the connection is still read').to.equal(null);
         expect(failures).to.deep.equal([]);
         expect(node.stderr).not.to.match(/resetFlood|addressBlocked/);
       });

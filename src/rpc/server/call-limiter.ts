@@ -224,7 +224,7 @@ export class CallLimiter {
     this.#tokenStreams.delete(call);
     if (!this.#unfinished.delete(call)) return;
     if (call.isMalformed) this.#listener.penalize(peer);
-    else this.#listener.noteReset(peer);
+    else this.#listener.noteReset(peer, { hasDeadline: call.getDeadline() !== Infinity });
   }
 
   /** Creates the message reader of a call. */

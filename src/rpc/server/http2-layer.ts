@@ -61,7 +61,7 @@ export interface LayerOptions {
   readonly services: readonly Service[];
   readonly limiter: CallLimiter;
   readonly responseBytesMax: number;
-  readonly listener: Pick<Listener, 'penalize' | 'noteReset' | 'endResetFlood' | 'countFrom'>;
+  readonly listener: Pick<Listener, 'penalize' | 'noteReset' | 'rest' | 'endResetFlood' | 'countFrom'>;
   /** See PortOptions. */
   readonly isShared: boolean;
   /** Called for each new HTTP/2 session. */
@@ -84,7 +84,8 @@ export function installHttp2Layer(
   };
   const queue = new FairQueue({ nowMs: () => clock.nowMs(), defer: nextTurn }, { msPerTurn: CALLS_TURN_MS });
   const addedByAddress = new Map<string, number>();
-  const onStreamReset = (peer: PeerAddress): void => listener.noteReset(peer);
+  const onStreamReset = (peer: PeerAddress, headers: IncomingHttpHeaders): void =>
+    listener.noteReset(peer, { hasDeadline: timeoutMsOf(headers) !== Infinity });
   for (const http2 of http2ServersOf(server)) {
     // Node enforces this once the client acknowledges it. A client that never does may send 64 KiB, and the
     // AbuseTracker counts the resulting faults.
@@ -103,7 +104,8 @@ export function installHttp2Layer(
       });
       watchStreamResets(session, {
         clock,
-        onEarlyReset: () => onStreamReset(peer),
+        onEarlyReset: (headers) => onStreamReset(peer, headers),
+        onBurst: () => listener.rest(peer),
         onFlood: () => listener.endResetFlood(peer),
       });
       watchProtocolErrors(session, () => listener.penalize(peer, PROTOCOL_ERROR_FAULTS));
@@ -188,7 +190,7 @@ export interface StreamGuardOptions {
   /** Returns true if it serves the call in place of grpc-js. */
   readonly tryServe: (stream: ServerHttp2Stream, headers: IncomingHttpHeaders) => boolean;
   /** Called when a peer has reset a queued call. */
-  readonly onStreamReset: (peer: PeerAddress) => void;
+  readonly onStreamReset: (peer: PeerAddress, headers: IncomingHttpHeaders) => void;
 }
 
 /**
@@ -213,7 +215,7 @@ export function guardStreams(server: Http2Server, { clock, queue, tryServe, onSt
     if (queue.waitingCount >= CALLS_WAITING_MAX) return refuse(stream, constants.NGHTTP2_REFUSED_STREAM);
     const peer = peerOf(stream.session?.socket ?? {});
     queue.enqueue(() => {
-      if (isReset(stream)) onStreamReset(peer);
+      if (isReset(stream)) onStreamReset(peer, headers);
       else begin(stream, headers, rest);
     }, peer.remoteAddress ?? '');
   });

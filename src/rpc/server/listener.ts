@@ -27,6 +27,9 @@ const PACED_FAULT_FACTOR = 16;
  */
 const RESET_FAULTS = 1 / 16;
 
+/** How long a connection is not read after a burst of resets. */
+const REST_MS = 50;
+
 const processFiles = new FileLimit();
 
 export interface ListenerLimits {
@@ -230,9 +233,23 @@ export class Listener {
     this.#options.onBlocked?.(from);
   }
 
-  /** Records a call that its peer reset before it began. Too many pace its address and close its connection. */
-  noteReset(peer: PeerAddress): void {
-    if (this.#slow(peer, RESET_FAULTS) === 'closed') this.#options.onResetFlood?.(peer.remoteAddress ?? '');
+  /**
+   * Records a call that its peer reset before it began. Too many pace its address and close its connection. They block
+   * the address only if they have no deadline, because a stall of this process makes honest calls miss theirs.
+   */
+  noteReset(peer: PeerAddress, { hasDeadline }: { readonly hasDeadline: boolean }): void {
+    if (this.#slow(peer, RESET_FAULTS) !== 'closed') return;
+    this.#options.onResetFlood?.(peer.remoteAddress ?? '');
+    if (!hasDeadline) this.penalize(peer, FAULTS_MAX);
+  }
+
+  /** Stops reading a peer's connection for REST_MS, so that the others get their turn. */
+  rest(peer: PeerAddress): void {
+    const { socket } = this.#byPeer.get(keyOf(peer)) ?? {};
+    // An HTTP/2 session reads from the handle directly, so socket.pause() has no effect.
+    const handleOf = () => (socket as { _handle?: { readStart(): void; readStop(): void } } | undefined)?._handle;
+    handleOf()?.readStop();
+    this.#options.clock.after(REST_MS, () => handleOf()?.readStart());
   }
 
   /** Closes a connection that has reset more calls than any client has reason to. */

@@ -1,10 +1,13 @@
-import type { ServerHttp2Session, ServerHttp2Stream, ServerOptions } from 'node:http2';
+import type { IncomingHttpHeaders, ServerHttp2Session, ServerHttp2Stream, ServerOptions } from 'node:http2';
 import type { Clock } from '../../base/clock.ts';
 import { type Rate, TokenBucket } from '../../base/token-bucket.ts';
 import { CALLS_PER_ADDRESS_MAX } from './call-limiter.ts';
 
 /** The calls that a connection may reset: all its long polls every second, and four times as many in a burst. */
 export const RESET_RATE: Rate = { perSecond: CALLS_PER_ADDRESS_MAX, burst: 4 * CALLS_PER_ADDRESS_MAX };
+
+/** After this many resets in one turn, a connection is not read for a while. Node would read up to 2 MiB of them. */
+const RESETS_PER_TURN_MAX = 128;
 
 /**
  * Node's own limits end a connection without telling this process why, and its defaults are below one round of long
@@ -17,32 +20,42 @@ export const NODE_RESET_LIMITS = {
 } satisfies ServerOptions;
 
 interface ResetOptions {
-  readonly clock: Pick<Clock, 'nowMs'>;
+  readonly clock: Pick<Clock, 'nowMs' | 'defer'>;
   /** Called for each stream that was reset before this process saw it. */
-  readonly onEarlyReset: () => void;
+  readonly onEarlyReset: (headers: IncomingHttpHeaders) => void;
+  /** Called once in each turn that has more than RESETS_PER_TURN_MAX resets. */
+  readonly onBurst: () => void;
   /** Called for each reset above RESET_RATE. */
   readonly onFlood: () => void;
 }
 
 /** Counts the streams that a peer resets. It listens on the session, because a reset stream no longer refers to it. */
-export function watchStreamResets(session: ServerHttp2Session, { clock, onEarlyReset, onFlood }: ResetOptions): void {
+export function watchStreamResets(session: ServerHttp2Session, options: ResetOptions): void {
+  const { clock, onEarlyReset, onBurst, onFlood } = options;
+  let turnCount = 0;
   const allowance = new TokenBucket(RESET_RATE, clock.nowMs());
   const take = (count: number): void => {
     if (allowance.waitMs(clock.nowMs()) > 0) onFlood();
     allowance.take(count);
   };
+  const onReset = (): void => {
+    take(1);
+    turnCount += 1;
+    if (turnCount === 1) clock.defer(() => (turnCount = 0));
+    if (turnCount === RESETS_PER_TURN_MAX) onBurst();
+  };
   // A closing connection aborts all its streams.
-  const onAborted = (): void => (session.destroyed ? undefined : take(1));
+  const onAborted = (): void => (session.destroyed ? undefined : onReset());
   let lastId = -1;
-  session.on('stream', (stream) => {
+  session.on('stream', (stream, headers) => {
     // Node emits no stream above the concurrency limit, which it applies to reset ones too. Their ids are skipped. So
     // are those of calls that the client never sent, so a gap counts for at most one round of polls.
     const id = stream.id ?? lastId + 2;
     if (id > lastId + 2) take(Math.min((id - lastId) / 2 - 1, CALLS_PER_ADDRESS_MAX));
     lastId = id;
     if (!isReset(stream)) return void stream.on('aborted', onAborted);
-    onEarlyReset();
-    take(1);
+    onEarlyReset(headers);
+    onReset();
   });
 }
 
