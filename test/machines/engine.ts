@@ -17,6 +17,8 @@ export class Engine {
   #qemu: ChildProcessWithoutNullStreams | undefined;
   #closed: Promise<unknown> | undefined;
   #output = '';
+  /** The guest's time for its next boot. By default, that takes the time of the host. */
+  #bootTime = 'utc';
 
   /** Creates `disk` as a copy of `from`, or of an unused system. The `archives` become drives, from /dev/vdb on. */
   constructor({ disk, from, archives }: { disk: string; from?: string; archives: readonly string[] }) {
@@ -30,7 +32,9 @@ export class Engine {
 
   async boot(): Promise<void> {
     this.#output = '';
-    this.#qemu = spawn('setpriv', ['--pdeathsig', 'KILL', 'qemu-system-x86_64', ...this.#args]);
+    const args = [...this.#args, '-rtc', `base=${this.#bootTime}`];
+    this.#bootTime = 'utc';
+    this.#qemu = spawn('setpriv', ['--pdeathsig', 'KILL', 'qemu-system-x86_64', ...args]);
     this.#closed = once(this.#qemu, 'close');
     for (const stream of [this.#qemu.stdout, this.#qemu.stderr])
       stream.setEncoding('utf8').on('data', (text: string) => (this.#output += text));
@@ -44,7 +48,9 @@ export class Engine {
     return this.#resultOf(script);
   }
 
+  /** The guest's clock falls minutes behind that of the host, so its next boot would look like a long stop. */
   async shutDown(): Promise<void> {
+    this.#bootTime = await this.run("date --utc --date '30 seconds' +%FT%T");
     this.#qemu!.stdin.write('systemctl reboot\n');
     await this.#closed;
   }
