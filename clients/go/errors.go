@@ -28,8 +28,8 @@ var (
 	ErrNotVisible = withCode("INVALID_ARGUMENT", errors.New("seqsvr: the visibility check did not find the record"))
 	// ErrClosed ends the Follow calls of a closed Client, and all calls of a closed Feed.
 	ErrClosed = withCode("CLOSED", errors.New("seqsvr: the client or feed is closed"))
-	// ErrCursorAhead says that a cursor is above its counter, so that its reader would skip records. Check that
-	// the cluster is the right one, and then start the reader from 0.
+	// ErrCursorAhead says that a reader would skip records, so it must start from 0. Its cursor is above its counter,
+	// which can also mean that the cluster is the wrong one. In a Feed, it may be of another id, or behind a purge.
 	ErrCursorAhead = withCode("OUT_OF_RANGE", errors.New("seqsvr: the cursor is above its counter"))
 	// ErrSlowDatabase refuses a write while earlier ones come back late. Try it again later.
 	ErrSlowDatabase = withCode("RESOURCE_EXHAUSTED",

@@ -55,8 +55,11 @@ type FeedOptions[ID FeedID, Row any] struct {
 
 // Feed sends devices the rows of a table in pages, and misses none. It is safe for concurrent use.
 //
-// A cursor is the Resume of the device's last page, or its Cursor as a string or an integer. A new device has 0 or "".
-// Sync and Follow return ErrCursorAhead if it is above the counter. They return the code INVALID_ARGUMENT for an
+// A cursor is the Resume of the device's last page. A new device has 0 or "". A feed that is InOrder also takes any
+// other number, as a string or an integer. For the others, see [ResumeAt].
+//
+// Sync and Follow return ErrCursorAhead if the device must discard its rows and start again: its cursor is above the
+// counter, belongs to another id, or is behind a purge. They return the code INVALID_ARGUMENT for an
 // invalid id or cursor, inside a [Transaction], if a callback's result breaks its rules, or if over 10,000 rows share a
 // number. [Argument] tells a device's mistakes from the others. A row above its counter fails the read with
 // UNAVAILABLE, which Follow retries.
@@ -207,7 +210,9 @@ func (f *Feed[ID, Row]) raiseWhileOpen(ctx context.Context, batch string) (strin
 func (f *Feed[ID, Row]) newDeviceReader(ctx context.Context, id ID, cursor any) (*deviceReader[ID, Row], error) {
 	id = cloneID(id)
 	key, idErr := encodeID(reflect.ValueOf(id))
-	start, cursorErr := parsePosition(cursor)
+	checksum := checksumOf(reflect.ValueOf(id))
+	start, cursorErr := parseDevicePosition(cursor, checksum, !f.options.InOrder)
+	start.checksum = checksum
 	if err := cmp.Or(withArgument("id", idErr), withArgument("cursor", cursorErr)); err != nil {
 		return nil, err
 	}

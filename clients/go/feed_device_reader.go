@@ -32,6 +32,8 @@ type deviceReader[ID FeedID, Row any] struct {
 	end   context.CancelCauseFunc
 	// upTo is the stable number, and safe how far the mark lets the cursor go. Both begin at the first cursor.
 	upTo, safe int64
+	// purged is the highest purged number that the mark has reported.
+	purged int64
 	// latest is the highest number that the counter is known to have reached.
 	latest int64
 	// heard is the answer with the highest number.
@@ -53,16 +55,22 @@ type deviceReader[ID FeedID, Row any] struct {
 
 func (d *deviceReader[ID, Row]) sync(wait time.Duration) (Page[Row], error) {
 	startedAt := time.Now()
-	first := d.feed.owners.ask(d.ctx, d.counter, d.cursor)
-	if first.err != nil {
-		return Page[Row]{}, withArgument("id", first.err)
+	if err := d.ask(); err != nil {
+		return Page[Row]{}, err
 	}
-	d.hear(first.stability)
 	page, err := d.poll(startedAt, wait)
 	if pause := holdBack - time.Since(startedAt); page.More && !d.isProgress(page) && !sleep(d.ctx, pause) {
 		return Page[Row]{}, context.Cause(d.ctx)
 	}
 	return page, err
+}
+
+func (d *deviceReader[ID, Row]) ask() error {
+	reply := d.feed.owners.ask(d.ctx, d.counter, d.cursor)
+	if reply.err == nil {
+		d.hear(reply.stability)
+	}
+	return withArgument("id", reply.err)
 }
 
 func (d *deviceReader[ID, Row]) poll(startedAt time.Time, wait time.Duration) (Page[Row], error) {
@@ -140,7 +148,7 @@ func (d *deviceReader[ID, Row]) nextPage() (page Page[Row], err error) {
 		if err = d.raise(); err == nil && (d.safe > d.cursor || d.expectsEarlyRows() || d.hasRest || d.mustRead) {
 			page, err = d.read(true)
 		}
-		if code := Code(err); err == nil || code == "INVALID_ARGUMENT" || code == "PROTOCOL" {
+		if code := Code(err); err == nil || code == "INVALID_ARGUMENT" || code == "OUT_OF_RANGE" || code == "PROTOCOL" {
 			return page, err
 		}
 		if d.mustRead = true; d.ctx.Err() == nil {
@@ -240,8 +248,8 @@ func (d *deviceReader[ID, Row]) awaitRaise(queued *raise) error {
 		return nil
 	}
 	report := func(err error) { d.feed.report(d.id, d.key, err) }
-	mark, changed, err := d.feed.marks.await(d.ctx, queued, d.upTo, report)
-	d.safe, d.markChanged = max(d.safe, mark), changed
+	answer, changed, err := d.feed.marks.await(d.ctx, queued, d.upTo, report)
+	d.safe, d.purged, d.markChanged = max(d.safe, answer.mark), max(d.purged, answer.purged), changed
 	return d.naming(err)
 }
 
@@ -258,12 +266,17 @@ func (d *deviceReader[ID, Row]) naming(err error) error {
 func (d *deviceReader[ID, Row]) read(isWaiting bool) (page Page[Row], err error) {
 	d.hasHint, d.mustRead = false, false
 	var found *scan[Row]
+	var skipped skip
 	for isCut := false; !isCut; {
-		if found, err = d.scan(isWaiting); err == nil && len(found.groups) > 0 {
+		skipped = d.currentSkip()
+		if found, err = d.scan(max(d.cursor, skipped.upTo), isWaiting); err == nil && len(found.groups) > 0 {
 			err = d.requireAllocated(found.after())
 		}
 		if err == nil {
-			page, isCut, err = d.cut(found)
+			err = d.requireNoMissedPurge(found)
+		}
+		if err == nil {
+			page, isCut, err = d.cut(found, d.skipUntil(found, skipped))
 		}
 		if err != nil {
 			return Page[Row]{}, d.naming(err)
@@ -273,17 +286,52 @@ func (d *deviceReader[ID, Row]) read(isWaiting bool) (page Page[Row], err error)
 	if d.cursor > found.cursor && d.feed.gaps.notePassed(d.counter, found.cursor, hasNextRow) {
 		d.feed.client.delays.noteGaps(d.key, hasNextRow)
 	}
-	d.gapDueAt = time.Time{}
-	// The numbers beyond a full page are missing only because they were not read.
-	if gap, hasGap := found.gap(); hasGap && gap.first == d.cursor+1 {
-		d.gapDueAt = d.feed.gaps.note(d.counter, gap, d.heard)
-	}
+	d.noteGap(found, skipped)
 	return page, nil
 }
 
-func (d *deviceReader[ID, Row]) scan(isWaiting bool) (*scan[Row], error) {
+// requireNoMissedPurge asks the mark again, because a purge between the raise and the read would otherwise go unseen.
+func (d *deviceReader[ID, Row]) requireNoMissedPurge(found *scan[Row]) error {
+	if d.feed.marks == nil {
+		return nil
+	}
+	named := namedAt(d.heard, time.Now())
+	if d.mayPassPurge(found, len(named) > 0 && named[0].first-1 <= d.cursor) {
+		purged, err := d.feed.marks.purgedOf(d.ctx, d.key)
+		if err != nil {
+			return err
+		}
+		d.purged = max(d.purged, purged)
+	}
+	if d.hasMissedPurge(d.purged, d.safe) {
+		const text = "the rows of %s were purged up to number %d, but the cursor is %d"
+		return restartError(fmt.Sprintf(text, showID(d.key), d.purged, d.cursor))
+	}
+	return nil
+}
+
+func (d *deviceReader[ID, Row]) skipUntil(found *scan[Row], skipped skip) time.Time {
+	if gap, hasGap := found.gap(); hasGap && skipped.upTo == 0 {
+		return skipEnd(gap, d.heard.ranges)
+	}
+	return skipped.until
+}
+
+// noteGap sets the time of the next read for a missing row. A read that has skipped rows has seen only the newest gaps.
+func (d *deviceReader[ID, Row]) noteGap(found *scan[Row], skipped skip) {
+	d.gapDueAt = skipped.until
+	// The numbers beyond a full page are missing only because they were not read.
+	if gap, hasGap := found.gap(); hasGap && (skipped.upTo > 0 || gap.first == d.cursor+1) {
+		gap.first = d.cursor + 1
+		if dueAt := d.feed.gaps.note(d.counter, gap, d.heard); skipped.upTo == 0 || dueAt.Before(skipped.until) {
+			d.gapDueAt = dueAt
+		}
+	}
+}
+
+func (d *deviceReader[ID, Row]) scan(after int64, isWaiting bool) (*scan[Row], error) {
 	found := &scan[Row]{
-		cursor: d.cursor, limit: d.limit(), safe: d.safe, recent: d.feed.gaps.recent(d.counter, d.heard),
+		cursor: after, limit: d.limit(), safe: d.safe, recent: d.feed.gaps.recent(d.counter, d.heard),
 		latest: d.latest, seqOf: d.feed.options.Seq,
 	}
 	for {

@@ -13,6 +13,8 @@ const (
 	gapPauseFactor = 8
 	gapPauseMin    = 100 * time.Millisecond
 	gapPauseMax    = 4 * time.Second
+	// The rows behind a gap are read again after the time in which they were written, divided by skipDivisor.
+	skipDivisor = 4
 	// gapCountersMax limits the counters with gaps that a feed remembers. Above it, the least recently read one starts
 	// its waits anew.
 	gapCountersMax = 100_000
@@ -121,6 +123,20 @@ func (g *gaps) note(counter Counter, gap recentRange, heard stability) time.Time
 func (g *gaps) forget(counter Counter) {
 	g.order.Remove(g.counters[counter].place)
 	delete(g.counters, counter)
+}
+
+// skipEnd returns until when reads may skip the rows behind a gap, or the zero time if that is not worth it. A feed thus
+// reads each of those rows about five times, at any rate of writes.
+func skipEnd(gap recentRange, ranges []recentRange) time.Time {
+	at := slices.IndexFunc(ranges, func(it recentRange) bool { return it.last >= gap.first })
+	if at < 0 {
+		return time.Time{}
+	}
+	span := ranges[len(ranges)-1].endsAt.Sub(ranges[at].endsAt)
+	if length := min(span/skipDivisor, gapPauseMax, time.Until(gap.endsAt)); length >= gapPauseMin {
+		return time.Now().Add(length)
+	}
+	return time.Time{}
 }
 
 // namedAt returns a copy of the answer's ranges that have not ended.

@@ -43,7 +43,8 @@ func brief(page seqsvr.Page[int64], err error) string {
 	if err != nil {
 		return seqsvr.Code(err)
 	}
-	return fmt.Sprintf("%v %s %s %t", page.Rows, page.Cursor, page.Resume, page.More)
+	position, _, _ := strings.Cut(page.Resume, "~")
+	return fmt.Sprintf("%v %s %s %t", page.Rows, page.Cursor, position, page.More)
 }
 
 func TestACursorStopsAtARecentNumberWithoutARowUnlessTheFeedTrustsSettles(t *testing.T) {
@@ -163,7 +164,7 @@ func TestAResumeListsAtMost200Ranges(t *testing.T) {
 		}
 		page, err := openFeed(t, g, fixedRows(rows...)).Sync(t.Context(), "inbox", 0, 0)
 		is(t, err, nil)
-		equal(t, page.Resume, "r0"+strings.Repeat(".1-1", 200))
+		equal(t, page.Resume, "r0"+strings.Repeat(".1-1", 200)+"~7e11f339")
 	})
 }
 

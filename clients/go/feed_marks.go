@@ -63,15 +63,21 @@ func (m *marks) queue(upTos map[string]int64) map[string]*raise {
 	return m.raises.add(upTos)
 }
 
-// await returns how far a cursor may go. If that is below upTo, the channel closes when it is worth asking again.
-func (m *marks) await(ctx context.Context, own *raise, upTo int64, report func(error)) (int64, <-chan struct{}, error) {
-	key := own.key
-	mark, err := m.raises.await(ctx, own)
+// purgedOf returns the highest purged number, from a call that begins after this one.
+func (m *marks) purgedOf(ctx context.Context, key string) (int64, error) {
+	answer, err := m.raises.await(ctx, m.raises.add(map[string]int64{key: 0})[key])
+	return answer.purged, err
+}
+
+// await returns a mark of at most upTo. If it is lower, the channel closes when it is worth asking again.
+func (m *marks) await(ctx context.Context, own *raise, upTo int64, report func(error)) (marked, <-chan struct{}, error) {
+	answer, err := m.raises.await(ctx, own)
+	key, mark, purged := own.key, answer.mark, answer.purged
 	m.lock.Lock()
 	defer m.lock.Unlock()
 	busy := m.busy[key]
 	if err != nil || (busy == nil && mark >= upTo) {
-		return min(mark, upTo), nil, err
+		return marked{min(mark, upTo), purged}, nil, err
 	}
 	if busy == nil {
 		dueAt := time.Now().Add(raiseWaitAfter)
@@ -81,14 +87,14 @@ func (m *marks) await(ctx context.Context, own *raise, upTo int64, report func(e
 		}
 	}
 	if busy.observe(mark); busy.mark >= upTo {
-		return upTo, nil, nil
+		return marked{upTo, purged}, nil, nil
 	}
 	if busy.mark >= busy.upTo {
 		busy.heldSince = time.Now()
 	}
 	busy.upTo, busy.wantedAt, busy.wantedBy = max(busy.upTo, upTo), time.Now(), ctx
 	m.delays.noteHeldMark(key, busy.mark, busy.heldSince)
-	return busy.mark, busy.changed, nil
+	return marked{busy.mark, purged}, busy.changed, nil
 }
 
 func (m *marks) retryWhileBusy() {
@@ -98,10 +104,10 @@ func (m *marks) retryWhileBusy() {
 			return
 		}
 		for _, added := range m.raises.add(upTos) {
-			mark, err := m.raises.await(m.raises.ctx, added)
+			answer, err := m.raises.await(m.raises.ctx, added)
 			m.lock.Lock()
 			busy := m.busy[added.key]
-			if busy.observe(mark); err != nil {
+			if busy.observe(answer.mark); err != nil {
 				busy.giveUp() // Its devices report the error, and have their own backoff.
 			}
 			m.lock.Unlock()

@@ -30,12 +30,15 @@ type raises struct {
 	workerCount int
 }
 
-// raise serves all callers of a counter that arrive before it starts. Its outcome is the mark.
+// raise serves all callers of a counter that arrive before it starts.
 type raise struct {
-	*outcome[int64]
+	*outcome[marked]
 	key  string
 	upTo int64
 }
+
+// marked is what the database says about a counter: how far a cursor may go, and the highest number that was purged.
+type marked struct{ mark, purged int64 }
 
 func newRaises(ctx context.Context, call func(context.Context, string) (string, error), timeout time.Duration) *raises {
 	return &raises{
@@ -56,7 +59,7 @@ func (r *raises) add(upTos map[string]int64) map[string]*raise {
 	for key, upTo := range upTos {
 		next := r.queued[key]
 		if next == nil {
-			next = &raise{outcome: newOutcome[int64](), key: key}
+			next = &raise{outcome: newOutcome[marked](), key: key}
 			if err := r.abandoned.checkRoom(key); err != nil {
 				next.fail(err)
 			} else if len(r.queue) >= feedRequestsMax {
@@ -75,14 +78,14 @@ func (r *raises) add(upTos map[string]int64) map[string]*raise {
 	return added
 }
 
-func (r *raises) await(ctx context.Context, added *raise) (int64, error) {
+func (r *raises) await(ctx context.Context, added *raise) (marked, error) {
 	select {
 	case <-added.done:
 		return added.value, added.err
 	case <-time.After(r.timeout):
-		return 0, exhausted("RaiseMarks did not answer within %v: %s", r.timeout, poolAdvice)
+		return marked{}, exhausted("RaiseMarks did not answer within %v: %s", r.timeout, poolAdvice)
 	case <-ctx.Done():
-		return 0, context.Cause(ctx)
+		return marked{}, context.Cause(ctx)
 	}
 }
 
@@ -120,13 +123,15 @@ func (r *raises) exchange(ended []*raise) (batch []*raise) {
 
 // attempt answers a batch, or returns its error. A counter that fails alone gets that error.
 func (r *raises) attempt(ctx context.Context, batch []*raise) error {
-	keys, entries := make([]string, len(batch)), make([]string, len(batch))
-	for at, next := range batch {
-		keys[at], entries[at] = next.key, fmt.Sprintf(`[%s,"%d"]`, next.key, next.upTo)
+	var keys, entries []string
+	for _, next := range batch {
+		keys = append(keys, next.key)
+		// An entry with 0 asks for the purged number. That is negated, so the lower of two databases' answers is safe.
+		entries = append(entries, fmt.Sprintf(`[%s,"%d"]`, next.key, next.upTo), "["+next.key+`,"0"]`)
 	}
-	marks, err := r.call(ctx, keys, entries)
-	for at, mark := range marks {
-		batch[at].finish(mark, nil)
+	answers, err := r.call(ctx, keys, entries)
+	for at := range len(answers) / 2 {
+		batch[at].finish(marked{answers[2*at], -answers[2*at+1]}, nil)
 	}
 	if err != nil && len(batch) == 1 {
 		batch[0].fail(err)
@@ -178,11 +183,11 @@ func (r *raises) call(ctx context.Context, keys, entries []string) (marks []int6
 	}
 	texts := strings.Split(answer, ",")
 	for _, text := range texts {
-		mark, err := strconv.ParseUint(text, 10, 63)
+		mark, err := strconv.ParseInt(text, 10, 64)
 		if err != nil || len(texts) != len(entries) {
 			return nil, invalid("RaiseMarks must return the text in the procedure's column marks, got %.80q", answer)
 		}
-		marks = append(marks, int64(mark))
+		marks = append(marks, mark)
 	}
 	return marks, nil
 }

@@ -9,6 +9,7 @@ import (
 // only if it is empty, or ends at safe or at latest. A further read adds no row that is recent or above safe, because
 // that may be an edit of a collected one.
 type scan[Row any] struct {
+	// cursor is where the scan begins, which is the device's cursor unless it skips rows.
 	cursor int64
 	limit  int
 	// safe is how far the cursor may go, and recent has the numbers that it passes only with a row, in order. Both must

@@ -26,9 +26,14 @@ func newSentRows(ranges []numberRange) sentRows {
 	return s
 }
 
-func (s *sentRows) has(seq int64) bool {
-	at := s.placeAbove(seq)
-	return at > 0 && s.ranges[at-1].last >= seq
+func (s *sentRows) has(seq int64) bool { return s.endOfRange(seq) >= seq }
+
+// endOfRange returns the end of the last range that begins at or below the number, or 0.
+func (s *sentRows) endOfRange(seq int64) int64 {
+	if at := s.placeAbove(seq); at > 0 {
+		return s.ranges[at-1].last
+	}
+	return 0
 }
 
 // add notes that the device has at least this many rows with the number.

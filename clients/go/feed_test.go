@@ -42,12 +42,29 @@ func syncOnce[ID seqsvr.FeedID](t *testing.T, g *gateway, id ID, cursor any, rai
 func TestAFeedAcceptsIntegersAndBytes(t *testing.T) {
 	test(t, func(t *testing.T, g *gateway) {
 		batches := ""
-		raise := func(batch string) string { batches += batch; return "5" }
-		is(t, errors.Join(syncOnce(t, g, time.March, "", raise), syncOnce(t, g, []byte{0, 255}, int64(4), raise)), nil)
-		equal(t, batches, `[["3","5"]][[{"hex":"00ff"},"5"]]`)
+		raise := func(batch string) string { batches += batch; return "5,0" }
+		is(t, errors.Join(syncOnce(t, g, time.March, "", raise), syncOnce(t, g, []byte{0, 255}, int64(0), raise)), nil)
+		equal(t, batches, `[["3","5"],["3","0"]][[{"hex":"00ff"},"5"],[{"hex":"00ff"},"0"]]`)
 		equal(t, seqsvr.Code(syncOnce(t, g, "\xff", 0, raise)), "INVALID_ARGUMENT")
 		equal(t, seqsvr.Code(syncOnce(t, g, "ada", 4.0, raise)), "INVALID_ARGUMENT")
 	})
+}
+
+func TestAResumeNamesItsIDByTheCRC32OfItsTextOrBytes(t *testing.T) {
+	test(t, func(t *testing.T, g *gateway) {
+		raise := func(string) string { return "5,0" }
+		const resume = "r5~cbf43926"
+		is(t, errors.Join(syncOnce(t, g, "123456789", resume, raise), syncOnce(t, g, 123456789, resume, raise)), nil)
+		is(t, syncOnce(t, g, []byte("123456789"), resume, raise), nil)
+		is(t, syncOnce(t, g, "12345678", resume, raise), seqsvr.ErrCursorAhead)
+	})
+}
+
+func TestResumeAtTurnsANumberIntoAResumeAndKeepsAResume(t *testing.T) {
+	for given, want := range map[any]string{42: "r42~v", "42": "r42~v", "": "r0~v", "r42.1-2": "r42.1-2", "4.2": ""} {
+		resume, err := seqsvr.ResumeAt(given)
+		equal(t, []any{resume, seqsvr.Argument(err) == "cursor"}, []any{want, want == ""})
+	}
 }
 
 func TestAWaitMustBeBetweenZeroAndTenMinutes(t *testing.T) {
@@ -81,7 +98,11 @@ func TestAPanicInRaiseMarksFailsOnlyItsCallers(t *testing.T) {
 func TestTheRaisesOfAStuckCounterEndWithoutACaller(t *testing.T) {
 	test(t, func(t *testing.T, g *gateway) {
 		start, calls := time.Now(), make(chan time.Duration, 1000)
-		is(t, syncOnce(t, g, "ada", 0, func(string) string { calls <- time.Since(start); return "0" }), nil)
+		raise := func(batch string) string {
+			calls <- time.Since(start)
+			return "0" + strings.Repeat(",0", strings.Count(batch, "],["))
+		}
+		is(t, syncOnce(t, g, "ada", 0, raise), nil)
 		time.Sleep(time.Minute)
 		var last time.Duration
 		for len(calls) > 0 {
@@ -105,17 +126,17 @@ func TestARefusedCounterDoesNotEndIdlePolls(t *testing.T) {
 	test(t, func(t *testing.T, g *gateway) {
 		feed, readCount := countingFeed(t, g)
 		g.on("SEQ.STABLE", rule{reply: "-REFUSED INVALID_ARGUMENT: no keys\r\n"})
-		equal(t, seqsvr.Code(errorOf(feed.Sync(t.Context(), "ada", 5, 0))), "INVALID_ARGUMENT")
+		equal(t, seqsvr.Code(errorOf(feed.Sync(t.Context(), "ada", "r5", 0))), "INVALID_ARGUMENT")
 		g.on("SEQ.STABLE", rule{})
 		for range 3 {
-			is(t, errorOf(feed.Sync(t.Context(), "ada", 5, 0)), nil)
+			is(t, errorOf(feed.Sync(t.Context(), "ada", "r5", 0)), nil)
 		}
 		equal(t, *readCount, 1)
 	})
 }
 
 func sharedFeed(t *testing.T, g *gateway, read func(context.Context)) *seqsvr.Feed[string, int64] {
-	options := feedOptions[string](g, func(string) string { return "5" })
+	options := feedOptions[string](g, func(batch string) string { return "5,0" + strings.Repeat(",5,0", strings.Count(batch, "],[")/2) })
 	options.Shared = true
 	options.Read = func(ctx context.Context, _ string, _ int64, _ int) ([]int64, error) { read(ctx); return nil, ctx.Err() }
 	feed, err := seqsvr.NewFeed(g.client, options)

@@ -35,7 +35,8 @@ DROP PROCEDURE IF EXISTS seqsvr_mark_unprotect_statements//
 CREATE PROCEDURE seqsvr_mark_unprotect_statements(feed text CHARSET utf8mb4, target text CHARSET utf8mb4)
   SQL SECURITY INVOKER CALL _seqsvr_mark_unprotect(feed, target, TRUE)//
 
--- Deletes those rows of a counter that meet a condition, which is SQL. Devices keep their copies of them.
+-- Deletes those rows of a counter that meet a condition, which is SQL.
+-- A device whose cursor is below one of them starts again. The others keep what they have.
 DROP PROCEDURE IF EXISTS seqsvr_mark_purge//
 CREATE PROCEDURE seqsvr_mark_purge(
   feed_name text CHARSET utf8mb4, target text CHARSET utf8mb4, id blob, row_condition text CHARSET utf8mb4
@@ -52,7 +53,7 @@ BEGIN
   CALL _seqsvr_mark_require(row_condition IS NOT NULL, 'the condition must not be NULL');
   CALL _seqsvr_mark_delete(
     CONCAT('FROM ', _seqsvr_mark_quote(target), ' WHERE ', counter, ' = ', literal, ' AND (', row_condition, ')'),
-    deleted_count);
+    'purged', deleted_count);
 END//
 
 -- Lists the transactions that hold a counter's mark in this database, oldest first. It needs the privilege PROCESS.
@@ -132,7 +133,7 @@ END//
 --
 --   step     runs in                        state afterwards    returns
 --   expect   the new database               expected            expected MOVE, or arrived MOVE if only forget is left
---   leave    the old one                    leaving             left MOVE MARK ROWS
+--   leave    the old one                    leaving             left MOVE PURGED MARK ROWS
 --   receive  the transaction of the copy    copying CONNECTION  the same ticket
 --   arrive   the same transaction           NULL                arrived MOVE
 --   confirm  the old one                    unchanged           the same ticket, once the new one may become the home
@@ -151,8 +152,8 @@ BEGIN
   DECLARE is_in_copy bool DEFAULT step IN ('receive', 'arrive');
   DECLARE old_timeout bigint DEFAULT @@innodb_lock_wait_timeout;
   DECLARE form text CHARSET utf8mb4 DEFAULT CASE step
-    WHEN 'expect' THEN '' WHEN 'leave' THEN 'expected MOVE' WHEN 'receive' THEN 'left MOVE N N'
-    WHEN 'arrive' THEN 'left MOVE N N' WHEN 'confirm' THEN 'arrived MOVE' WHEN 'forget' THEN 'arrived MOVE'
+    WHEN 'expect' THEN '' WHEN 'leave' THEN 'expected MOVE' WHEN 'receive' THEN 'left MOVE N N N'
+    WHEN 'arrive' THEN 'left MOVE N N N' WHEN 'confirm' THEN 'arrived MOVE' WHEN 'forget' THEN 'arrived MOVE'
     WHEN 'cancel' THEN '|cancelled MOVE'
   END;
   SET ticket = COALESCE(ticket, '');
@@ -184,7 +185,7 @@ BEGIN
         WHERE feed = feed_name AND table_schema = DATABASE() AND (counter_column IS NULL OR NOT EXISTS (
           SELECT 1 FROM information_schema.triggers
           WHERE trigger_schema = DATABASE() AND _seqsvr_mark_is_same_table(name, event_object_table)
-            AND LOCATE(CONCAT(' seqsvr_mark_writers_', feed_name, ' '), action_statement))));
+            AND LOCATE(CONCAT(' seqsvr_mark_purges_', feed_name, ' '), action_statement))));
     CALL _seqsvr_mark_require(NOT is_outdated,
       CONCAT('feed ', feed_name, ' has an older trigger: repeat protect for each of its tables'));
     IF step = 'leave' THEN
@@ -206,10 +207,11 @@ CREATE PROCEDURE _seqsvr_mark_step(
 ) SQL SECURITY INVOKER
 BEGIN
   DECLARE marks text CHARSET utf8mb4 DEFAULT CONCAT('seqsvr_marks_', feed);
+  DECLARE purges text CHARSET utf8mb4 DEFAULT CONCAT('seqsvr_mark_purges_', feed);
   DECLARE given_id text CHARSET utf8mb4 DEFAULT SUBSTRING_INDEX(SUBSTRING_INDEX(ticket, ' ', 2), ' ', -1);
   DECLARE copying text CHARSET utf8mb4 DEFAULT CONCAT('copying ', CONNECTION_ID());
   DECLARE state, move_id text CHARSET utf8mb4;
-  DECLARE mark, total bigint;
+  DECLARE mark, purged, total bigint;
   DECLARE is_awaited bool;
   -- The first statement waits for open writers, and the second for prepared ones.
   CALL _seqsvr_mark_execute(
@@ -235,7 +237,10 @@ BEGIN
     SET state = 'expected', move_id = UUID(), ticket = CONCAT('expected ', move_id);
   ELSEIF step = 'leave' AND (state IS NULL OR (state = 'leaving' AND move_id = given_id)) THEN
     CALL _seqsvr_mark_rows(feed, literal, FALSE, total);
-    SET state = 'leaving', move_id = given_id, ticket = CONCAT_WS(' ', 'left', move_id, mark, total);
+    CALL _seqsvr_mark_execute(
+      CONCAT('SELECT COALESCE(MAX(seq), 0) INTO @seqsvr_mark_mark FROM ', purges, ' WHERE counter = ', literal));
+    SET purged = @seqsvr_mark_mark, state = 'leaving', move_id = given_id;
+    SET ticket = CONCAT_WS(' ', 'left', move_id, purged, mark, total);
   ELSEIF step = 'receive' AND is_awaited AND move_id = given_id THEN
     -- An earlier copy may have committed without arriving. Otherwise a DELETE would only lock other counters' gaps.
     IF state <> 'expected' THEN CALL _seqsvr_mark_delete_rows(feed, literal); END IF;
@@ -244,8 +249,11 @@ BEGIN
     CALL _seqsvr_mark_rows(feed, literal, FALSE, total);
     CALL _seqsvr_mark_require(total = SUBSTRING_INDEX(ticket, ' ', -1),
       CONCAT('the copy of the counter must have ', SUBSTRING_INDEX(ticket, ' ', -1), ' rows, got ', total));
+    SET purged = SUBSTRING_INDEX(SUBSTRING_INDEX(ticket, ' ', 3), ' ', -1);
+    CALL _seqsvr_mark_execute(CONCAT('INSERT INTO ', purges, ' VALUES (', literal, ', ', purged,
+      ') ON DUPLICATE KEY UPDATE seq = GREATEST(seq, ', purged, ')'));
     -- The old mark keeps out a late writer whose number a cursor has passed in the old database.
-    SET mark = GREATEST(mark, CAST(SUBSTRING_INDEX(SUBSTRING_INDEX(ticket, ' ', 3), ' ', -1) AS SIGNED));
+    SET mark = GREATEST(mark, CAST(SUBSTRING_INDEX(SUBSTRING_INDEX(ticket, ' ', 4), ' ', -1) AS SIGNED));
     SET state = NULL, ticket = CONCAT('arrived ', move_id);
   ELSEIF step = 'confirm' AND state IN ('leaving', 'left') AND move_id = given_id THEN
     DO 0; -- A new database that was restored from a backup has the ticket of an earlier move.
@@ -291,7 +299,7 @@ BEGIN
   OPEN clauses;
   LOOP
     FETCH clauses INTO clause;
-    IF is_deleting THEN CALL _seqsvr_mark_delete(CONCAT('IGNORE ', clause, literal), @seqsvr_mark_count);
+    IF is_deleting THEN CALL _seqsvr_mark_delete(CONCAT('IGNORE ', clause, literal), 'moved', @seqsvr_mark_count);
     ELSE CALL _seqsvr_mark_execute(CONCAT('SELECT COUNT(*) INTO @seqsvr_mark_count ', clause, literal));
     END IF;
     SET total = total + @seqsvr_mark_count;
@@ -299,14 +307,16 @@ BEGIN
 END//
 
 -- Runs a DELETE that the triggers allow. The statement gives itself the permission, for its own start time only.
--- A plain flag would outlive a statement that is killed, because no handler runs then.
+-- A plain flag would outlive a statement that is killed, because no handler runs then. The rows are purged or moved.
 DROP PROCEDURE IF EXISTS _seqsvr_mark_delete//
-CREATE PROCEDURE _seqsvr_mark_delete(clauses longtext CHARSET utf8mb4, OUT deleted_count bigint) SQL SECURITY INVOKER
+CREATE PROCEDURE _seqsvr_mark_delete(
+  clauses longtext CHARSET utf8mb4, fate text CHARSET utf8mb4, OUT deleted_count bigint
+) SQL SECURITY INVOKER
 BEGIN
-  SET @seqsvr_mark_statement = CONCAT('DELETE ', clauses, ' AND (@seqsvr_mark_purged_at := NOW(6)) IS NOT NULL');
+  SET @seqsvr_mark_statement = CONCAT('DELETE ', clauses, ' AND (@seqsvr_mark_', fate, '_at := NOW(6)) IS NOT NULL');
   PREPARE seqsvr_mark_statement FROM @seqsvr_mark_statement;
   EXECUTE seqsvr_mark_statement;
-  SET deleted_count = ROW_COUNT(), @seqsvr_mark_purged_at = NULL;
+  SET deleted_count = ROW_COUNT(), @seqsvr_mark_purged_at = NULL, @seqsvr_mark_moved_at = NULL;
 END//
 
 DROP PROCEDURE IF EXISTS _seqsvr_mark_execute//
@@ -406,9 +416,14 @@ BEGIN
     END IF//
     DROP TRIGGER IF EXISTS {trigger}_delete//
     CREATE TRIGGER {trigger}_delete AFTER DELETE ON {table} FOR EACH ROW
-    IF (CAST(@seqsvr_mark_allow AS BINARY) IN ('purge', 'relocate') OR @seqsvr_mark_purged_at = NOW(6)) IS NOT TRUE THEN
-      SIGNAL SQLSTATE '23514' SET MESSAGE_TEXT =
-        'devices would keep a deleted row: leave a tombstone, or call purge (seqsvr_marks_{feed})';
+    IF (CAST(@seqsvr_mark_allow AS BINARY) = 'relocate' OR @seqsvr_mark_moved_at = NOW(6)) IS NOT TRUE THEN
+      IF (CAST(@seqsvr_mark_allow AS BINARY) = 'purge' OR @seqsvr_mark_purged_at = NOW(6)) IS NOT TRUE THEN
+        SIGNAL SQLSTATE '23514' SET MESSAGE_TEXT =
+          'devices would keep a deleted row: leave a tombstone, or call purge (seqsvr_marks_{feed})';
+      ELSEIF OLD.{counter} IS NOT NULL AND OLD.{seq} > 0 THEN
+        {latest} INSERT INTO seqsvr_mark_purges_{feed} VALUES (OLD.{counter}, OLD.{seq})
+          ON DUPLICATE KEY UPDATE seq = GREATEST(seq, OLD.{seq});
+      END IF;
     END IF//
     UNLOCK TABLES//
     REPLACE INTO seqsvr_mark_tables (feed, name, counter_column) VALUES ('{feed}', {name}, {counter_name})//
@@ -421,6 +436,7 @@ BEGIN
           'the counter has moved or is moving: look its database up again (seqsvr_marks_{feed})'");
   SET script = REPLACE(script, '{lock_writers}', "SELECT COUNT(*) INTO writer_count
           FROM seqsvr_mark_writers_{feed} FORCE INDEX (PRIMARY) WHERE counter = wanted FOR UPDATE");
+  SET script = REPLACE(script, '{parse_batch}', _seqsvr_mark_batch_template());
   SET script = REPLACE(script, '{fetch_entry}', _seqsvr_mark_entry_template());
   -- In older MariaDB, JSON_UNQUOTE turns an emoji into ? (MDEV-35614). In MySQL, JSON_VALUE has a length limit.
   SET script = REPLACE(script, '{id}',
@@ -446,6 +462,7 @@ END//
 -- Returns the statements that create a feed's tables, or bring them up to date.
 -- The marks have the column's type and collation, so two spellings share a mark exactly if they select the same rows.
 -- Their state is NULL while the counter lives here. It is invisible, because older triggers insert without a list.
+-- The highest purged numbers have a table of their own, so a long purge blocks neither writers nor raises.
 DROP PROCEDURE IF EXISTS _seqsvr_mark_creations//
 CREATE PROCEDURE _seqsvr_mark_creations(
   feed text CHARSET utf8mb4, counter_type text CHARSET utf8mb4, OUT script longtext CHARSET utf8mb4
@@ -456,7 +473,9 @@ BEGIN
   SET script = "
     CREATE TABLE IF NOT EXISTS seqsvr_marks_{feed} (counter {type} PRIMARY KEY, mark bigint NOT NULL) ENGINE = InnoDB//
     CREATE TABLE IF NOT EXISTS seqsvr_mark_writers_{feed}
-      (counter {type}, writer bigint unsigned, PRIMARY KEY (counter, writer)) ENGINE = InnoDB//";
+      (counter {type}, writer bigint unsigned, PRIMARY KEY (counter, writer)) ENGINE = InnoDB//
+    CREATE TABLE IF NOT EXISTS seqsvr_mark_purges_{feed}
+      (counter {type} PRIMARY KEY, seq bigint NOT NULL) ENGINE = InnoDB//";
   IF NOT EXISTS (SELECT 1 FROM information_schema.columns
       WHERE table_schema = DATABASE() AND table_name = CONCAT('seqsvr_marks_', feed) AND column_name = 'state') THEN
     SET script = CONCAT(script, "
@@ -467,7 +486,9 @@ BEGIN
       WHERE table_schema = DATABASE() AND table_name = CONCAT('seqsvr_mark_writers_', feed)) THEN
     CALL _seqsvr_mark_column(CONCAT('seqsvr_mark_writers_', feed), counter_column, writers_type);
     IF writers_type <> counter_type THEN
-      SET script = CONCAT(script, "\n    ALTER TABLE seqsvr_mark_writers_{feed} MODIFY counter {type}//");
+      SET script = CONCAT(script, "
+    ALTER TABLE seqsvr_mark_purges_{feed} MODIFY counter {type}//
+    ALTER TABLE seqsvr_mark_writers_{feed} MODIFY counter {type}//");
     END IF;
   END IF;
 END//
@@ -637,17 +658,17 @@ CREATE PROCEDURE _seqsvr_mark_procedures(
   feed text CHARSET utf8mb4, counter_type text CHARSET utf8mb4, is_new_feed bool, OUT script longtext CHARSET utf8mb4
 ) SQL SECURITY INVOKER
 BEGIN
-  DECLARE revision int DEFAULT 3;
+  DECLARE revision int DEFAULT 4;
   DECLARE place int DEFAULT 0;
   DECLARE name, kind, verb, creation, grants longtext CHARSET utf8mb4;
   DECLARE is_current bool;
   SET script = '';
   REPEAT
     SET place = place + 1;
-    SET name = CONCAT('seqsvr_mark_', ELT(place, 'raise_', 'try_raise_', 'serves_'), feed);
-    SET kind = ELT(place, 'PROCEDURE', 'PROCEDURE', 'FUNCTION');
-    SET creation =
-      ELT(place, _seqsvr_mark_raise_template(), _seqsvr_mark_try_raise_template(), _seqsvr_mark_serves_template());
+    SET name = CONCAT('seqsvr_mark_', ELT(place, 'serves_', 'read_marks_', 'raise_', 'try_raise_'), feed);
+    SET kind = IF(place = 1, 'FUNCTION', 'PROCEDURE');
+    SET creation = ELT(place, _seqsvr_mark_serves_template(), _seqsvr_mark_read_marks_template(),
+      _seqsvr_mark_raise_template(), _seqsvr_mark_try_raise_template());
     SET creation = REPLACE(creation, '{comment}', CONCAT('{type}, revision ', revision));
     SELECT MAX(definer = CURRENT_USER() AND LOCATE(CONCAT(counter_type, ', revision '), routine_comment) = 1
         AND CAST(CONCAT('0', SUBSTRING_INDEX(routine_comment, ' ', -1)) AS UNSIGNED) >= revision)
@@ -664,7 +685,7 @@ BEGIN
       SET script = CONCAT_WS('', script, grants, "\n    DROP ", kind, " IF EXISTS ", name, "//");
     END IF;
     SET script = CONCAT_WS('', script, "\n    ", verb, name, creation, grants);
-  UNTIL place = 3 END REPEAT;
+  UNTIL place = 4 END REPEAT;
 END//
 
 -- Returns the statements that repeat a procedure's grants, which MySQL drops with it, or NULL if they may not be read.
@@ -721,8 +742,9 @@ BEGIN
   CALL _seqsvr_mark_output(feed_name, target, CONCAT_WS('', drops, IF(has_other_tables, "", "
     DROP PROCEDURE IF EXISTS seqsvr_mark_raise_{feed}//
     DROP PROCEDURE IF EXISTS seqsvr_mark_try_raise_{feed}//
+    DROP PROCEDURE IF EXISTS seqsvr_mark_read_marks_{feed}//
     DROP FUNCTION IF EXISTS seqsvr_mark_serves_{feed}//
-    DROP TABLE IF EXISTS seqsvr_marks_{feed}, seqsvr_mark_writers_{feed}//"), "
+    DROP TABLE IF EXISTS seqsvr_marks_{feed}, seqsvr_mark_writers_{feed}, seqsvr_mark_purges_{feed}//"), "
     DELETE FROM seqsvr_mark_tables WHERE feed = '{feed}' AND name = {name}//"), is_for_driver);
 END//
 
@@ -834,30 +856,20 @@ CREATE FUNCTION _seqsvr_mark_raise_template()
     END//"//
 
 -- Returns the raise of a batch, which skips counters with an open writer. It takes 1 to 1,000 pairs of id and upTo,
--- as in [["ada","12"],[{"hex":"00ff"},"7"]], and returns the lower of upTo and the committed mark for each, as in 12,3.
+-- as in [["ada","12"],[{"hex":"00ff"},"7"]], and returns the answer of read_marks, as in 12,3.
 -- A single entry can wait for writers, for 1 to 60,000 ms, which are rounded up to seconds: [["ada","12",500]].
--- A counter that has moved fails if it is alone. Otherwise it gets 0, so that the others go on.
 DROP FUNCTION IF EXISTS _seqsvr_mark_try_raise_template//
 CREATE FUNCTION _seqsvr_mark_try_raise_template()
   RETURNS text CHARSET utf8mb4 COLLATE utf8mb4_bin DETERMINISTIC RETURN "(batch longtext CHARSET utf8mb4)
     COMMENT '{comment}'
     BEGIN
-      DECLARE entry_count int DEFAULT IF(JSON_VALID(batch) AND JSON_TYPE(batch) = 'ARRAY', JSON_LENGTH(batch), 0);
       DECLARE wait_ms text CHARSET utf8mb4 DEFAULT JSON_EXTRACT(batch, '$[0][2]');
-      DECLARE wanted {type};
-      DECLARE up_to, passed, writer_count bigint;
-      DECLARE move_state varchar(32) CHARSET ascii;
-      DECLARE marks, problem text CHARSET utf8mb4;
+      DECLARE writer_count bigint;
       DECLARE attempt_count int DEFAULT 0;
       DECLARE is_busy bool;
       DECLARE old_timeout bigint DEFAULT @@innodb_lock_wait_timeout;
-      DECLARE entries CURSOR FOR
-        SELECT pair FROM JSON_TABLE(batch, '$[*]' COLUMNS (place FOR ORDINALITY, pair json PATH '$')) AS listed
-        ORDER BY place;
-      IF entry_count NOT BETWEEN 1 AND 1000 THEN
-        SET problem = CONCAT_WS(' ', 'a batch must be an array of 1 to 1000 entries, got', LEFT(batch, 60));
-        SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = problem;
-      ELSEIF wait_ms NOT REGEXP '^[1-9][0-9]{0,4}$' OR wait_ms > 60000 THEN
+      {parse_batch};
+      IF wait_ms NOT REGEXP '^[1-9][0-9]{0,4}$' OR wait_ms > 60000 THEN
         SET problem = CONCAT('a wait must be 1 to 60000 ms, got ', LEFT(wait_ms, 60));
         SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = problem;
       ELSEIF CONCAT(@@read_only) NOT IN ('0', 'OFF') THEN
@@ -874,6 +886,10 @@ CREATE FUNCTION _seqsvr_mark_try_raise_template()
         {audit};
         /* An INSERT cannot skip a lock on its gap. If one fails, a second attempt raises only the existing marks. */
         REPEAT
+          IF is_busy THEN
+            SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
+            START TRANSACTION;
+          END IF;
           SET attempt_count = attempt_count + 1, is_busy = FALSE;
           OPEN entries;
           BEGIN
@@ -882,6 +898,7 @@ CREATE FUNCTION _seqsvr_mark_try_raise_template()
             DECLARE EXIT HANDLER FOR 1020, 1205, 1213 BEGIN ROLLBACK; SET is_busy = TRUE; END;
             raising: LOOP
               {fetch_entry};
+              IF up_to = 0 THEN ITERATE raising; END IF;
               SELECT MAX(mark), MAX(state) INTO passed, move_state FROM seqsvr_marks_{feed} WHERE counter = wanted;
               IF COALESCE(passed, 0) >= up_to OR move_state IS NOT NULL THEN ITERATE raising; END IF;
               IF wait_ms IS NOT NULL THEN
@@ -913,25 +930,63 @@ CREATE FUNCTION _seqsvr_mark_try_raise_template()
             END LOOP;
           END;
           CLOSE entries;
-          SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
-          START TRANSACTION;
         UNTIL NOT is_busy OR wait_ms IS NOT NULL OR attempt_count = 2 END REPEAT;
-
-        /* The answer is read AFTER the commit or the rollback, so it has only committed marks. */
-        OPEN entries;
-        BEGIN
-          DECLARE EXIT HANDLER FOR NOT FOUND COMMIT;
-          LOOP
-            {fetch_entry};
-            SELECT MAX(mark), MAX(state) INTO passed, move_state FROM seqsvr_marks_{feed} WHERE counter = wanted;
-            IF move_state IS NOT NULL AND entry_count = 1 THEN {reject_moved}; END IF;
-            SET marks = CONCAT_WS(',', marks, IF(move_state IS NULL, LEAST(up_to, COALESCE(passed, 0)), 0));
-          END LOOP;
-        END;
         SET innodb_lock_wait_timeout = old_timeout;
       END;
+      /* The answer is read AFTER the commit or the rollback, so it has only committed marks. */
+      CALL seqsvr_mark_read_marks_{feed}(batch);
+    END//"//
+
+-- Returns the procedure that answers a batch of try_raise without raising, so that a replica can run it too.
+-- An entry gets the lower of its upTo and its mark. An upTo of 0 instead asks for the highest purged number. That is
+-- negated, so the lower of two databases' answers is always the safe one.
+-- A counter that has moved fails if it is alone. Otherwise it gets 0, so that the others go on.
+DROP FUNCTION IF EXISTS _seqsvr_mark_read_marks_template//
+CREATE FUNCTION _seqsvr_mark_read_marks_template()
+  RETURNS text CHARSET utf8mb4 COLLATE utf8mb4_bin DETERMINISTIC RETURN "(batch longtext CHARSET utf8mb4)
+    COMMENT '{comment}'
+    BEGIN
+      DECLARE marks text CHARSET utf8mb4;
+      DECLARE first_id {type};
+      DECLARE is_alone bool DEFAULT TRUE;
+      {parse_batch};
+      SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
+      START TRANSACTION;
+      OPEN entries;
+      BEGIN
+        DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN ROLLBACK; RESIGNAL; END;
+        DECLARE EXIT HANDLER FOR NOT FOUND COMMIT;
+        LOOP
+          {fetch_entry};
+          SET first_id = COALESCE(first_id, wanted), is_alone = is_alone AND wanted = first_id;
+          IF up_to > 0 THEN
+            SELECT IF(MAX(state) IS NULL, LEAST(up_to, COALESCE(MAX(mark), 0)), 0), MAX(state) INTO passed, move_state
+              FROM seqsvr_marks_{feed} WHERE counter = wanted;
+          ELSE
+            SELECT -COALESCE(MAX(seq), 0) INTO passed FROM seqsvr_mark_purges_{feed} WHERE counter = wanted;
+          END IF;
+          SET marks = CONCAT_WS(',', marks, passed);
+        END LOOP;
+      END;
+      IF is_alone AND move_state IS NOT NULL THEN {reject_moved}; END IF;
       SELECT marks;
     END//"//
+
+-- Returns the last declarations of a procedure that takes a batch, and the check of its length.
+DROP FUNCTION IF EXISTS _seqsvr_mark_batch_template//
+CREATE FUNCTION _seqsvr_mark_batch_template()
+  RETURNS text CHARSET utf8mb4 COLLATE utf8mb4_bin DETERMINISTIC RETURN "DECLARE wanted {type};
+      DECLARE entry_count int DEFAULT IF(JSON_VALID(batch) AND JSON_TYPE(batch) = 'ARRAY', JSON_LENGTH(batch), 0);
+      DECLARE up_to, passed bigint;
+      DECLARE move_state varchar(32) CHARSET ascii;
+      DECLARE problem text CHARSET utf8mb4;
+      DECLARE entries CURSOR FOR
+        SELECT pair FROM JSON_TABLE(batch, '$[*]' COLUMNS (place FOR ORDINALITY, pair json PATH '$')) AS listed
+        ORDER BY place;
+      IF entry_count NOT BETWEEN 1 AND 1000 THEN
+        SET problem = CONCAT_WS(' ', 'a batch must be an array of 1 to 1000 entries, got', LEFT(batch, 60));
+        SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = problem;
+      END IF"//
 
 -- Returns the block that reads the next entry of a batch into the variables wanted and up_to.
 DROP FUNCTION IF EXISTS _seqsvr_mark_entry_template//

@@ -28,6 +28,7 @@ DECLARE
     'seq', seq.name,
     'check', seqsvr_mark._check_name(feed, target::text),
     'undo_ignored', array_to_string(ARRAY(SELECT format('NEW.%1$s := OLD.%1$s;', unnest(ignored))), ' '),
+    'columns', quote_literal(concat(counter.name, ', ', seq.name)),
     'ignored', quote_literal(ARRAY(SELECT (parse_ident(unnest(ignored)))[1])),
     'select_fields', quote_literal(format('SELECT ($1).%1$s, ($1).%2$s, ($2).%1$s, ($2).%2$s', counter.name, seq.name))
   );
@@ -64,12 +65,29 @@ BEGIN
   IF NOT FOUND THEN
     CALL seqsvr_mark._run(names, 'ALTER TABLE seqsvr_mark.marks_{feed} ADD state text, ADD move_id text');
   END IF;
+  CALL seqsvr_mark._create_purges(names);
   CALL seqsvr_mark._create_trigger(names);
   CALL seqsvr_mark._create_serves(names);
+  CALL seqsvr_mark._create_read_marks(names);
   CALL seqsvr_mark._create_raise(names);
   CALL seqsvr_mark._create_try_raise(names);
   INSERT INTO seqsvr_mark.tables VALUES (feed, target::text, counter.name) ON CONFLICT DO NOTHING;
   CALL seqsvr_mark._drop_leftovers(feed, counter.type);
+END $$;
+
+-- Creates the table whose highest number for each counter is the highest that was purged. It is apart from the marks,
+-- so a long purge blocks no raise. A higher number gets a new row, because many updates of one row would be slow.
+CREATE OR REPLACE PROCEDURE seqsvr_mark._create_purges(names jsonb) LANGUAGE plpgsql AS $$
+DECLARE
+  feed text := names->>'feed';
+  purges text := 'seqsvr_mark.purges_' || feed;
+BEGIN
+  CALL seqsvr_mark._run(names, 'CREATE TABLE IF NOT EXISTS seqsvr_mark.purges_{feed}
+    (counter {type}{collate}, seq bigint, PRIMARY KEY (counter, seq))');
+  IF seqsvr_mark._names(feed, purges::regclass, 'counter') <> seqsvr_mark._feed_names(feed) THEN
+    CALL seqsvr_mark._run(names,
+      'ALTER TABLE seqsvr_mark.purges_{feed} ALTER counter TYPE {type}{collate} USING counter::text::{type}');
+  END IF;
 END $$;
 
 -- Drops the feed's triggers from a table and its partitions, and removes them from the feed.
@@ -175,13 +193,15 @@ BEGIN
     CALL seqsvr_mark._run(jsonb_build_object('feed', feed), $template$
       DROP ROUTINE seqsvr_mark.raise_{feed}, seqsvr_mark._raise_{feed};
       -- A feed that an older release protected lacks some of these.
-      DROP ROUTINE IF EXISTS seqsvr_mark.try_raise_{feed}, seqsvr_mark._try_raise_{feed}, seqsvr_mark.serves_{feed};
-      DROP TABLE seqsvr_mark.marks_{feed};
+      DROP ROUTINE IF EXISTS seqsvr_mark.try_raise_{feed}, seqsvr_mark._try_raise_{feed}, seqsvr_mark.serves_{feed},
+        seqsvr_mark.read_marks_{feed};
+      DROP TABLE IF EXISTS seqsvr_mark.marks_{feed}, seqsvr_mark.purges_{feed};
     $template$);
   END IF;
 END $$;
 
--- Deletes those rows of a counter that meet a condition, which is SQL. Devices keep their copies of them.
+-- Deletes those rows of a counter that meet a condition, which is SQL.
+-- A device whose cursor is below one of them starts again. The others keep what they have.
 CREATE OR REPLACE PROCEDURE seqsvr_mark.purge(feed text, target regclass, id text, condition text)
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -232,7 +252,7 @@ END $$;
 --
 --   step     runs in                        state afterwards   returns
 --   expect   the new database               expected           expected MOVE, or arrived MOVE if only forget is left
---   leave    the old one                    leaving            left MOVE MARK ROWS
+--   leave    the old one                    leaving            left MOVE PURGED MARK ROWS
 --   receive  the transaction of the copy    copying XID        the same ticket
 --   arrive   the same transaction           NULL               arrived MOVE
 --   confirm  the old one                    unchanged          the same ticket, once the new one may become the home
@@ -258,11 +278,12 @@ DECLARE
   given text[] := string_to_array(ticket, ' ');
   copying text := 'copying ' || pg_current_xact_id();
   form text := CASE step
-    WHEN 'expect' THEN '' WHEN 'leave' THEN 'expected MOVE' WHEN 'receive' THEN 'left MOVE N N'
-    WHEN 'arrive' THEN 'left MOVE N N' WHEN 'confirm' THEN 'arrived MOVE' WHEN 'forget' THEN 'arrived MOVE'
+    WHEN 'expect' THEN '' WHEN 'leave' THEN 'expected MOVE' WHEN 'receive' THEN 'left MOVE N N N'
+    WHEN 'arrive' THEN 'left MOVE N N N' WHEN 'confirm' THEN 'arrived MOVE' WHEN 'forget' THEN 'arrived MOVE'
     WHEN 'cancel' THEN '|cancelled MOVE'
   END;
   mark bigint;
+  purged bigint;
   state text;
   move_id text;
   is_awaited bool;
@@ -272,7 +293,8 @@ BEGIN
     RAISE 'a step is expect, leave, receive, arrive, confirm, forget or cancel, got %', quote_nullable(step);
   ELSIF ticket !~ format('^(%s)$', replace(replace(form, 'MOVE', '[0-9a-f-]{36}'), 'N', '[0-9]+')) THEN
     RAISE 'step % needs the ticket of the step before it, got %', step, quote_literal(ticket);
-  ELSIF EXISTS (SELECT FROM seqsvr_mark.tables WHERE tables.feed = _move.feed AND counter_column IS NULL) THEN
+  ELSIF EXISTS (SELECT FROM seqsvr_mark.tables WHERE tables.feed = _move.feed AND counter_column IS NULL)
+      OR to_regclass('seqsvr_mark.purges_' || feed) IS NULL THEN
     RAISE 'feed % has an older trigger: repeat protect for each of its tables', feed;
   END IF;
   PERFORM seqsvr_mark._require_triggers(feed);
@@ -293,17 +315,22 @@ BEGIN
   ELSIF step = 'leave' AND (state IS NULL OR (state = 'leaving' AND move_id = given[2])) THEN
     CALL seqsvr_mark._require_no_cascade(feed);
     SELECT 'leaving', given[2] INTO state, move_id;
-    ticket := concat_ws(' ', 'left', move_id, mark, seqsvr_mark._count_rows(feed, id));
+    EXECUTE seqsvr_mark._fill(names,
+      'SELECT coalesce(max(seq), 0) FROM seqsvr_mark.purges_{feed} WHERE counter {is_id}') INTO purged USING id;
+    ticket := concat_ws(' ', 'left', move_id, purged, mark, seqsvr_mark._count_rows(feed, id));
   ELSIF step = 'receive' AND is_awaited AND move_id = given[2] THEN
     CALL seqsvr_mark._delete_rows(feed, id); -- An earlier copy may have committed without arriving.
     state := copying;
   ELSIF step = 'arrive' AND state = copying AND move_id = given[2] THEN
     row_count := seqsvr_mark._count_rows(feed, id);
-    IF row_count <> given[4]::bigint THEN
-      RAISE 'the copy of counter % must have % rows, got %', quote_literal(id), given[4], row_count;
+    IF row_count <> given[5]::bigint THEN
+      RAISE 'the copy of counter % must have % rows, got %', quote_literal(id), given[5], row_count;
     END IF;
+    EXECUTE seqsvr_mark._fill(names,
+      'INSERT INTO seqsvr_mark.purges_{feed} SELECT $1::{type}, $2 WHERE $2 > 0 ON CONFLICT DO NOTHING')
+      USING id, given[3]::bigint;
     -- The old mark keeps out a late writer whose number a cursor has passed in the old database.
-    SELECT NULL, GREATEST(mark, given[3]::bigint), 'arrived ' || move_id INTO state, mark, ticket;
+    SELECT NULL, GREATEST(mark, given[4]::bigint), 'arrived ' || move_id INTO state, mark, ticket;
   ELSIF step = 'confirm' AND state IN ('leaving', 'left') AND move_id = given[2] THEN
     NULL; -- A new database that was restored from a backup has the ticket of an earlier move.
   ELSIF step = 'forget' AND state IN ('leaving', 'left') AND move_id = given[2] THEN
@@ -350,12 +377,12 @@ BEGIN
     FROM seqsvr_mark._row_clauses(feed) AS clause) INTO total USING id;
 END $$;
 
--- One statement deletes from all tables, so that the foreign keys between them need no order.
+-- One statement deletes from all tables, so that the foreign keys between them need no order. It is no purge.
 CREATE OR REPLACE PROCEDURE seqsvr_mark._delete_rows(feed text, id text) LANGUAGE plpgsql AS $$
 DECLARE
   allowed text := current_setting('seqsvr_mark.allow', TRUE);
 BEGIN
-  PERFORM set_config('seqsvr_mark.allow', 'purge', TRUE);
+  PERFORM set_config('seqsvr_mark.allow', 'relocate', TRUE);
   EXECUTE (SELECT format('WITH %s SELECT', string_agg(format('step_%s AS (DELETE %s)', place, clause), ', '))
     FROM seqsvr_mark._row_clauses(feed) WITH ORDINALITY AS listed (clause, place)) USING id;
   PERFORM set_config('seqsvr_mark.allow', coalesce(allowed, ''), TRUE);
@@ -379,36 +406,42 @@ BEGIN
   CALL seqsvr_mark._run(names, $template$
     -- The function runs as its owner, so writers need no grant, and row-level security cannot hide a mark.
     CREATE OR REPLACE FUNCTION {check}() RETURNS trigger SECURITY DEFINER
-    LANGUAGE plpgsql SET search_path = {type_schema}, pg_temp AS $body$
+    LANGUAGE plpgsql SET search_path = {type_schema}, pg_temp SET enable_seqscan = off SET jit = off AS $body$
     DECLARE
+      allowed text := current_setting('seqsvr_mark.allow', TRUE);
       wanted {type}{collate};
       old_counter {type}{collate};
       new_seq numeric;
       old_seq numeric;
       is_same bool := FALSE;
       passed bigint;
+      purged bigint;
       move_state text;
     BEGIN
-      IF TG_OP IN ('DELETE', 'TRUNCATE') THEN
-        IF current_setting('seqsvr_mark.allow', TRUE) IN ('purge', 'relocate', 'purge at ' || pg_trigger_depth()) THEN
-          RETURN OLD;
-        END IF;
+      IF TG_OP <> 'UPDATE' AND allowed = 'relocate' THEN
+        RETURN OLD;
+      ELSIF TG_OP IN ('DELETE', 'TRUNCATE') THEN
         -- An update that moves a row to another partition deletes it right after its BEFORE UPDATE trigger.
         IF TG_OP = 'DELETE' THEN
           IF current_setting('seqsvr_mark.updating', TRUE) = concat(TG_RELID, OLD.ctid) THEN RETURN OLD; END IF;
         ELSIF seqsvr_mark._is_empty(TG_RELID) THEN
           RETURN NULL;
         END IF;
-        RAISE check_violation USING MESSAGE =
-          'devices would keep a deleted row: leave a tombstone, or call purge (seqsvr_mark.marks_{feed})';
-      ELSIF TG_OP = 'INSERT' AND current_setting('seqsvr_mark.allow', TRUE) = 'relocate' THEN
-        RETURN NULL;
+        IF (allowed IN ('purge', 'purge at ' || pg_trigger_depth())) IS NOT TRUE THEN
+          RAISE check_violation USING MESSAGE =
+            'devices would keep a deleted row: leave a tombstone, or call purge (seqsvr_mark.marks_{feed})';
+        ELSIF TG_OP = 'TRUNCATE' THEN
+          EXECUTE format('INSERT INTO seqsvr_mark.purges_{feed}
+            SELECT id, max(seq) FROM (SELECT %s FROM %s) AS own (id, seq)
+            WHERE id IS NOT NULL AND seq > 0 GROUP BY id ON CONFLICT DO NOTHING', {columns}, TG_RELID::regclass);
+          RETURN NULL;
+        END IF;
       END IF;
 
       BEGIN
         wanted := NEW.{counter};
         new_seq := NEW.{seq};
-        IF TG_OP = 'UPDATE' THEN
+        IF TG_OP <> 'INSERT' THEN
           old_counter := OLD.{counter};
           old_seq := OLD.{seq};
         END IF;
@@ -423,7 +456,15 @@ BEGIN
         is_same := TG_OP = 'UPDATE'
           AND (to_jsonb(NEW) - {ignored}::text[])::text = (to_jsonb(OLD) - {ignored}::text[])::text;
       END;
-      IF wanted <> old_counter THEN
+      IF TG_OP = 'DELETE' THEN
+        -- With max(), a table that looks empty would be read whole for each row, with all that this purge has deleted.
+        SELECT seq INTO purged FROM seqsvr_mark.purges_{feed} WHERE counter = old_counter ORDER BY seq DESC LIMIT 1;
+        IF old_counter IS NOT NULL AND old_seq > coalesce(purged, 0) THEN
+          INSERT INTO seqsvr_mark.purges_{feed} VALUES (old_counter, old_seq) ON CONFLICT DO NOTHING;
+          DELETE FROM seqsvr_mark.purges_{feed} WHERE counter = old_counter AND seq = purged;
+        END IF;
+        RETURN OLD;
+      ELSIF wanted <> old_counter THEN
         RAISE check_violation USING MESSAGE =
           'a row cannot change its counter: leave a tombstone and insert a row (seqsvr_mark.marks_{feed})';
       ELSIF TG_OP = 'UPDATE' AND TG_WHEN = 'BEFORE' THEN
@@ -510,6 +551,33 @@ BEGIN
   $template$);
 END $$;
 
+-- Creates the function that answers a batch of try_raise without raising, so that a replica can run it too.
+-- An entry gets the lower of its upTo and its mark, or 0 if its counter has moved. An upTo of 0 instead asks for the
+-- highest purged number. That is negated, so the lower of two databases' answers is always the safe one.
+CREATE OR REPLACE PROCEDURE seqsvr_mark._create_read_marks(names jsonb) LANGUAGE plpgsql AS $$
+BEGIN
+  CALL seqsvr_mark._run(names, $template$
+    CREATE OR REPLACE FUNCTION seqsvr_mark.read_marks_{feed}(batch text) RETURNS text STABLE SECURITY DEFINER
+    LANGUAGE plpgsql SET search_path = {type_schema}, pg_temp
+    SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off AS $body$
+    BEGIN
+      RETURN array_to_string(ARRAY(
+        SELECT CASE up_to
+          WHEN 0 THEN -coalesce((SELECT max(seq) FROM seqsvr_mark.purges_{feed} WHERE counter = id), 0)
+          ELSE LEAST(up_to,
+            coalesce((SELECT mark FROM seqsvr_mark.marks_{feed} WHERE counter = id AND state IS NULL), 0))
+        END
+        FROM (
+          SELECT coalesce(E'\\x' || (entry->0->>'hex'), entry->>0)::{type}{collate}, (entry->>1)::bigint, place
+          FROM jsonb_array_elements(batch::jsonb) WITH ORDINALITY AS listed (entry, place)
+          OFFSET 0 -- This keeps the planner from repeating the expressions for each use.
+        ) AS given (id, up_to, place)
+        ORDER BY place
+      ), ',');
+    END $body$;
+  $template$);
+END $$;
+
 -- Runs a template of the readers' side, with the steps that both raises share.
 -- Each raise has two parts, because a procedure that commits cannot run as its owner.
 CREATE OR REPLACE PROCEDURE seqsvr_mark._run_for_readers(names jsonb, statements text) LANGUAGE plpgsql AS $$
@@ -553,7 +621,7 @@ BEGIN
 END $$;
 
 -- Creates the raise of a batch, which skips counters with an open writer. It takes 1 to 1,000 pairs of id and upTo,
--- as in [["ada","12"],[{"hex":"00ff"},"7"]], and returns the lower of upTo and the committed mark for each, as in 12,3.
+-- as in [["ada","12"],[{"hex":"00ff"},"7"]], and returns the answer of read_marks, as in 12,3.
 -- A single entry can wait for writers, for 1 to 60,000 ms: [["ada","12",500]].
 -- A counter that has moved fails if it is alone. Otherwise it gets 0, so that the others go on.
 CREATE OR REPLACE PROCEDURE seqsvr_mark._create_try_raise(names jsonb) LANGUAGE plpgsql AS $$
@@ -578,7 +646,6 @@ BEGIN
       due_ids {type}[]{collate};
       due_up_tos bigint[];
       invalid text;
-      raised_count int;
     BEGIN
       IF entry_count NOT BETWEEN 1 AND 1000 THEN
         RAISE 'a batch must be an array of 1 to 1000 entries, got %', left(batch::text, 60);
@@ -610,18 +677,13 @@ BEGIN
         AND atttypid = {type_literal}::regtype AND attcollation = {collation}::regcollation;
       IF NOT FOUND THEN RAISE 'feed {feed} has changed its type: run the newest file, and protect it again'; END IF;
 
-      IF entry_count = 1 THEN
-        PERFORM seqsvr_mark.serves_{feed}(ids[1]);
-      ELSE
-        up_tos := ARRAY(
-          SELECT coalesce((SELECT 0 FROM seqsvr_mark.marks_{feed} WHERE counter = id AND state IS NOT NULL), up_to)
-          FROM unnest(ids, up_tos) WITH ORDINALITY AS given (id, up_to, place) ORDER BY place);
-      END IF;
+      IF ids[1] = ALL (ids) THEN PERFORM seqsvr_mark.serves_{feed}(ids[1]); END IF;
       SELECT array_agg(id), array_agg(up_to) INTO due_ids, due_up_tos
         FROM (SELECT id, max(up_to) AS up_to FROM unnest(ids, up_tos) AS given (id, up_to) GROUP BY id) AS highest
-        WHERE up_to > coalesce((SELECT mark FROM seqsvr_mark.marks_{feed} WHERE counter = id), 0);
+        WHERE coalesce(
+          (SELECT up_to > mark AND state IS NULL FROM seqsvr_mark.marks_{feed} WHERE counter = id), up_to > 0);
       -- A physical replica returns here once it has caught up. Until then, the INSERT fails with 25006.
-      IF due_ids IS NULL THEN RETURN array_to_string(up_tos, ','); END IF;
+      IF due_ids IS NULL THEN RETURN seqsvr_mark.read_marks_{feed}(batch::text); END IF;
       BEGIN
         IF wait_ms IS NOT NULL THEN
           PERFORM set_config('lock_timeout', wait_ms, TRUE);
@@ -632,15 +694,10 @@ BEGIN
           WHERE pg_try_advisory_xact_lock(hash_array_extended(ARRAY[id], hashtext('{feed}')))
           ON CONFLICT (counter) DO UPDATE SET mark = excluded.mark
             WHERE stored.mark < excluded.mark AND stored.state IS NULL;
-        GET DIAGNOSTICS raised_count = ROW_COUNT;
       EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
-        raised_count := 0; -- The block has been rolled back, so all of its counters count as busy.
+        NULL; -- The block has been rolled back, so all of its counters count as busy.
       END;
-      IF raised_count = cardinality(due_ids) THEN RETURN array_to_string(up_tos, ','); END IF;
-      RETURN array_to_string(ARRAY(
-        SELECT LEAST(up_to, coalesce((SELECT mark FROM seqsvr_mark.marks_{feed} WHERE counter = id), 0))
-        FROM unnest(ids, up_tos) WITH ORDINALITY AS given (id, up_to, place) ORDER BY place
-      ), ',');
+      RETURN seqsvr_mark.read_marks_{feed}(batch::text);
     END $body$;
   $template$);
 END $$;

@@ -50,7 +50,7 @@ export type { IdFailure, IdPage, SyncManyResult } from './feed/batch-poll.ts';
 export type { Feed, SyncOptions } from './feed/feed.ts';
 export type { Awaitable, FeedCursors, FeedId, FeedOptions, IdCursor, RowsRequest } from './feed/options.ts';
 export type { Page } from './feed/paging.ts';
-export { positionOf } from './feed/position.ts';
+export { positionOf, resumeAt } from './feed/position.ts';
 export { LateCommit } from './writing/late-commit.ts';
 export type { Scope } from './writing/scope.ts';
 export type { Begin, Work } from './writing/transaction.ts';
@@ -293,7 +293,7 @@ export class SeqClient {
    * share it, because it limits the queries of all its devices. Throws INVALID_ARGUMENT for invalid options.
    *
    *   const inboxes = client.feed({ read: (inbox, after, limit) => selectMessages(inbox, after, limit) });
-   *   const { rows, cursor, more } = await inboxes.sync('ada', savedCursor);
+   *   const { rows, resume, more } = await inboxes.sync('ada', savedResume);
    */
   feed<Row, Id extends FeedId = string>(options: FeedOptions<Row, Id>): Feed<Row, Id> {
     return new TableFeed(this.#core, options);

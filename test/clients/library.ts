@@ -7,7 +7,8 @@ import { Program } from '../harness/processes/program.ts';
 /** Far above a step on a busy machine, and far below the 12 s for which an open reservation holds its readers. */
 export const PROMPT_MS = 6_000;
 
-type Verb = 'next' | 'write' | 'follow' | 'followEarly' | 'transaction' | 'feed' | 'sync' | 'syncMany' | 'close';
+type Verb =
+  'next' | 'write' | 'follow' | 'followEarly' | 'transaction' | 'feed' | 'sync' | 'syncMany' | 'present' | 'close';
 type Word = string | number | bigint;
 
 /**

@@ -67,7 +67,7 @@ describe("the recipes of the mark's page (long)", function () {
           await database.install().then(() => database.protect());
           const printed = await run([...command, 'autogenerate.py'], { cwd: project, env: envOf(database) });
           expect(printed.trim().split('\n')).to.deep.equal([
-            'messages seqsvr_mark_tables seqsvr_mark_writers_inboxes seqsvr_marks_inboxes',
+            'messages seqsvr_mark_purges_inboxes seqsvr_mark_tables seqsvr_mark_writers_inboxes seqsvr_marks_inboxes',
             'messages',
           ]);
         });

@@ -5,6 +5,7 @@ import { describeHolders } from './holders.ts';
 import { describeMaintenance } from './maintenance.ts';
 import { describeMigrations } from './migrations.ts';
 import { describeMoves } from './moves.ts';
+import { describePurges } from './purges.ts';
 import { describeRules } from './rules.ts';
 import { describeSetup } from './setup.ts';
 import { describeOn } from './suite.ts';
@@ -18,6 +19,7 @@ export function describeAllRules(product: Product, version?: string): void {
     describeRules(product, current);
     describeTryRaise(product, current);
     describeCoverage(product, current, version);
+    describePurges(product, current);
     describeHolders(product, current);
     describeMoves(product, current);
     describeMigrations(product, current);

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { Database, insert, moveStep, outcomeOf, raise, tryRaise } from '../harness/processes/mark-database.ts';
+import { Database, insert, moveStep, outcomeOf, purge, raise, tryRaise } from '../harness/processes/mark-database.ts';
 import type { Product, Sql } from '../harness/processes/sql-pool.ts';
 import { pause } from '../harness/until.ts';
 import { POSTGRES_TYPES, TYPES } from './setup.ts';
@@ -72,6 +72,15 @@ export function describeMoves(product: Product, current: () => Database): void {
         'ok',
       ]);
       expect(await idsIn(old)).to.equal('ada id-1, ada id-101, ada id-2, ada id-201, bob id-1');
+    });
+
+    it('carries the purged number over, and is itself no purge', async () => {
+      await purge(old.admin, 'seq = 1', { table: 'receipts' });
+      await move(old, fresh);
+      expect(await tryRaise(fresh.admin, '[["ada","100"],["ada","0"]]')).to.equal('100,-1');
+      expect(await outcomeOf(tryRaise(old.admin, '[["ada","100"],["ada","0"]]'))).to.equal(MOVED);
+      await move(fresh, old);
+      expect(await tryRaise(old.admin, '[["ada","100"],["ada","0"]]')).to.equal('100,-1');
     });
 
     for (const [stop, prepare] of Object.entries({

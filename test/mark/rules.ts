@@ -271,7 +271,7 @@ async function besideOpenWriter(writer: SqlPool, inbox: string, statement: () =>
   return outcome;
 }
 
-export async function valueOf(db: SqlPool, expression: string): Promise<string> {
+export async function valueOf(db: Pick<SqlPool, 'query'>, expression: string): Promise<string> {
   const [row] = await db.query(`SELECT ${expression} AS result`);
   return String(row!['result']);
 }

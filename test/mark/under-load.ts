@@ -10,6 +10,8 @@ import {
   insert,
   moveStep,
   outcomeOf,
+  purge,
+  readMarks,
   tryRaise,
 } from '../harness/processes/mark-database.ts';
 import { run } from '../harness/processes/run.ts';
@@ -108,7 +110,7 @@ export function describeUnderLoad(product: Product, current: () => Database): vo
           if (version === '0.7.0') await grant('seqsvr_mark_try_raise_inboxes').then(follow);
           for (const sql of [released, undefined]) {
             await moreRows().then(() => migrate(sql));
-            if (!isPostgres) expect(await revisedCount(database), 'the new procedures stay').to.equal(2);
+            if (!isPostgres) expect(await revisedCount(database), 'the new procedures stay').to.equal(3);
           }
           await moreRows();
         } finally {
@@ -143,6 +145,21 @@ export function describeUnderLoad(product: Product, current: () => Database): vo
       expect(await leave()).to.match(/ 100 2$/);
     });
 
+    it('keeps the marks of 0.12.0, and records purges once its table is upgraded', async function () {
+      const database = current();
+      const { admin } = database;
+      const released = await releasedFile(this, database, '0.12.0');
+      const batch = '[["ada","100"],["ada","0"],["bob","9007199254740993"],["bob","0"]]';
+      await database.install(() => released).then(() => database.protect());
+      for (const seq of [1, 2]) await insert(admin, seq);
+      await purge(admin, 'seq = 1');
+      expect(await tryRaise(admin, batch)).to.equal('100,0,9007199254740993,0');
+      await database.install().then(() => database.protect());
+      await purge(admin, 'seq = 2');
+      expect(await readMarks(admin, batch)).to.equal('100,-2,9007199254740993,0');
+      expect(await outcomeOf(insert(admin, 100))).to.equal('40001');
+    });
+
     if (product === 'MySQL')
       it('never loses a grant in an upgrade by an account with few rights', async function () {
         const database = current();
@@ -168,7 +185,7 @@ export function describeUnderLoad(product: Product, current: () => Database): vo
         expect((await state())[1]).to.equal('1');
         await admin.query(`GRANT GRANT OPTION ON ${address.database}.* TO ${migrator}`);
         expect(await migrate(own)).to.equal('');
-        expect(await state()).to.deep.equal([2, '1']);
+        expect(await state()).to.deep.equal([3, '1']);
         await admin.query('SET GLOBAL log_bin_trust_function_creators = DEFAULT');
       });
   });
@@ -183,6 +200,6 @@ async function releasedFile(test: Mocha.Context, { isPostgres }: Database, relea
 /** Counts the readers' procedures that are newer than release 0.12.0. */
 async function revisedCount({ admin }: Database): Promise<number> {
   const sql = `SELECT 1 FROM information_schema.routines
-    WHERE routine_schema = DATABASE() AND routine_type = 'PROCEDURE' AND routine_comment LIKE '%revision 3'`;
+    WHERE routine_schema = DATABASE() AND routine_type = 'PROCEDURE' AND routine_comment LIKE '%revision 4'`;
   return (await admin.query(sql)).length;
 }

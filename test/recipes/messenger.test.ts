@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import type { Pool } from 'pg';
-import type { SeqClient } from '../../src/client/client.ts';
+import { positionOf, type SeqClient } from '../../src/client/client.ts';
 import { blocksOf } from '../harness/blocks.ts';
 import { freeServePort, ServedNode } from '../harness/cluster/served-node.ts';
 import { times } from '../harness/feed/scene.ts';
@@ -30,6 +30,7 @@ interface Device {
   readonly cursors: Record<string, string>;
   readonly resumes: Record<string, string>;
   apply(update: object): void;
+  addHistory(counter: string, rows: readonly object[]): void;
   badge(conversation: string): number;
   position(conversation: string): Position | undefined;
 }
@@ -42,6 +43,8 @@ interface Recipes {
   send(counters: string[], message: Record<'id' | 'conversation' | 'sender' | 'body', string>): Promise<bigint[]>;
   edit(counters: string[], id: string, sender: string, body: string | null): Promise<unknown>;
   serve(cursors: Record<string, string>, push: (update: object) => unknown, signal: AbortSignal): Promise<void>;
+  presentOf(counters: string[]): Promise<Record<string, string>>;
+  history(counter: string, conversation: string, before?: string): Promise<{ id: string; first_seq: string }[]>;
   markRead(user: string, conversation: string, position: Position): Promise<bigint[]>;
   badges(user: string, channels: string[]): Promise<Record<string, number>>;
   rowsAfter(counter: string, highest: string, waitMs?: number): Promise<{ id: string; seq: string }[]>;
@@ -195,6 +198,24 @@ describe('the recipes of docs/messenger.md', function () {
     expect(rows).to.deep.equal([{ body: 'new' }]);
   });
 
+  it('starts a device at the present, and loads its history backwards without undoing a deletion', async () => {
+    const [conversation, device] = ['channel/long', new recipes.Device('newcomer', ['channel/long'])];
+    const send = (id: string) => recipes.send([conversation], { id, conversation, sender: 'bob', body: 'hello' });
+    for (let at = 1; at <= 30; at++) await send(`m${at}`);
+    await until('the messages are no longer recent', PATIENT_MS, async () => {
+      Object.assign(device.resumes, await recipes.presentOf(Object.keys(device.resumes)));
+      expect(positionOf(device.resumes[conversation])).to.equal('30');
+    });
+    const newest = await recipes.history(conversation, conversation);
+    connect(device);
+    await Promise.all([recipes.edit([conversation], 'm30', 'bob', null), send('m31')]);
+    await until('the changes arrive', PATIENT_MS, () => expect(device.rows.size).to.equal(2));
+    const older = await recipes.history(conversation, conversation, newest.at(-1)!.first_seq);
+    expect([newest[0]!.id, newest.length, older[0]!.id, older.length]).to.deep.equal(['m30', 20, 'm10', 10]);
+    device.addHistory(conversation, [...newest, ...older]);
+    expect([device.rows.size, device.rows.get(`${conversation} m30`)!.body]).to.deep.equal([31, null]);
+  });
+
   it('gives no position while a device is still catching up', () => {
     const device = new recipes.Device('ada', []);
     const rows = [{ id: 'a', conversation: 'chat', sender: 'bob', body: 'hello', seq: '9', first_seq: '9' }];
@@ -212,7 +233,7 @@ describe('the recipes of docs/messenger.md', function () {
     await until('the device has caught up', PATIENT_MS, () => expect(device.rows.size).to.equal(150));
     await recipes.send([channels[499]!], { id: 'a', conversation: channels[499]!, sender: 'bob', body: 'hello' });
     await until('the device has caught up', PATIENT_MS, () => expect(device.badge(channels[499]!)).to.equal(1));
-    const wrong = recipes.serve({ ...device.resumes, [channels[0]!]: '999999999' }, () => undefined, offline.signal);
+    const wrong = recipes.serve({ ...device.resumes, [channels[0]!]: 'r999999999' }, () => undefined, offline.signal);
     expect(await wrong.catch((error: unknown) => error)).to.include({ code: 'OUT_OF_RANGE', argument: 'cursor' });
   });
 

@@ -14,7 +14,7 @@ import { findMySql, startMySql } from '../harness/processes/mysql.ts';
 import { type PostgresServer, startPostgresServer } from '../harness/processes/postgres.ts';
 import { projectRoot } from '../harness/project-root.ts';
 import { skip } from '../harness/skip.ts';
-import { eventually, untilTrue } from '../harness/until.ts';
+import { eventually, pause, untilTrue } from '../harness/until.ts';
 import { violation } from '../harness/violation.ts';
 import { compileRecipes } from '../harness/compile-recipes.ts';
 import { temporaryFolder } from '../harness/temporary-folder.ts';
@@ -25,6 +25,7 @@ const BLOCKS = ['readers.md', 'client-reference.md', 'endpoints.md'].flatMap((pa
 const OWN_BLOCKS = BLOCKS.filter(({ reason }) => reason?.includes('reader-recipes.test.ts'));
 /** The timeout is so long that no reservation expires during a test, so only a recipe can unblock the readers. */
 const WRITE_TIMEOUT_MS = 3_600_000;
+const REPLICA_PAUSE_MS = 60_000;
 
 type Database = Pick<Pool, 'query'>;
 type Write = (db: Database, inbox: string, id: string, body: string | null) => Promise<bigint>;
@@ -38,6 +39,7 @@ interface Recipes {
   transaction<Result>(work: (db: PoolClient) => Promise<Result>): Promise<Result>;
   readonly SELECT: string;
   readonly inboxes: Feed<object>;
+  feedOnReplica(replica: Pool): Feed<object>;
   readonly readMany: (requests: RowsRequest[]) => Promise<object[][]>;
   applyOnDevice(messages: Map<string, string>, rows: readonly object[]): void;
   sync(inbox: string, cursor: string, response: ServerResponse): Promise<void>;
@@ -56,6 +58,7 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
   /** One device's messages, and every cursor that it has saved. */
   let messages: Map<string, string>;
   let cursors: bigint[];
+  let resume: string | undefined;
   let server: MemorySeqServer;
   let startDatabase: (primary?: PostgresServer) => Promise<PostgresServer>;
   let primary: PostgresServer;
@@ -84,9 +87,9 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
     await recipes.primary.query(sqlWith('access_version'));
   });
 
-  async function connect(to: PostgresServer): Promise<Recipes> {
+  async function connect(to: PostgresServer, { address } = server): Promise<Recipes> {
     const own = await compileRecipes<Recipes>(OWN_BLOCKS, {
-      '127.0.0.1:7070': server.address,
+      '127.0.0.1:7070': address,
       'process.env.DATABASE_URL': `'postgresql://app@127.0.0.1:${to.port}/postgres'`,
     });
     cleanUps.push(() => Promise.all([own.client.close(), own.primary.end()]));
@@ -94,7 +97,7 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
   }
 
   beforeEach(function () {
-    [inbox, messages, cursors] = [this.currentTest!.title, new Map(), []];
+    [inbox, messages, cursors, resume] = [this.currentTest!.title, new Map(), [], undefined];
   });
 
   after(async () => {
@@ -106,15 +109,16 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
   const stable = () => recipes.client.key(inbox).stable({ after: 0n, waitMs: 0 });
   const errorOf = (call: Promise<unknown>) => call.catch((error: unknown) => error);
 
-  function receive({ rows, cursor }: Page<object>): void {
-    recipes.applyOnDevice(messages, rows);
-    cursors.push(BigInt(cursor));
+  function receive(page: Page<object>): void {
+    recipes.applyOnDevice(messages, page.rows);
+    cursors.push(BigInt(page.cursor));
+    ({ resume } = page);
   }
 
   /** Syncs the device until it has caught up. */
   async function read(feed = recipes.inboxes): Promise<void> {
     for (let more = true; more;) {
-      const page = await feed.sync(inbox, cursors.at(-1));
+      const page = await feed.sync(inbox, resume);
       receive(page);
       more = page.more;
     }
@@ -334,6 +338,48 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
     const db = new pg.Pool({ host: '127.0.0.1', port: replica.port, user: 'app', database: 'postgres' });
     cleanUps.push(() => db.end());
     const feed = feedWithoutMark(db);
+    await whileReplicaPauses(db, async () => {
+      await insert('a');
+      await read(feed);
+      expect([messages.size, cursors], violation('a cursor passed an unseen row')).to.deep.equal([0, [0n]]);
+    });
+    receive(await feed.sync(inbox, 0, { waitMs: 60_000 }));
+    expectMessages({ a: 'first' });
+  });
+
+  it('loses no row in a pause of a minute if it reads the mark on its replica, and otherwise does', async () => {
+    await using ordinary = await MemorySeqServer.start();
+    const own = await connect(primary, ordinary);
+    const db = new pg.Pool({ host: '127.0.0.1', port: replica.port, user: 'app', database: 'postgres' });
+    cleanUps.push(() => db.end());
+    const raiseMarks = async (batch: string): Promise<string> =>
+      (await own.primary.query('CALL seqsvr_mark.try_raise_inboxes($1)', [batch])).rows[0].marks;
+    const unbounded = own.client.feed({
+      read: async (...values) => (await db.query(own.SELECT, values)).rows,
+      raiseMarks,
+    });
+    const copies = [own.feedOnReplica(db), unbounded].map(async (feed) => {
+      const copy = new Map<string, string>();
+      for await (const { rows, cursor } of feed.follow(inbox)) {
+        own.applyOnDevice(copy, rows);
+        if (cursor === '5') break;
+      }
+      return [...copy.keys()].sort().join('');
+    });
+    const send = (id: string) => own.transaction((tx) => own.insert(tx, inbox, id, 'first'));
+    await send('a');
+    await eventually('the replica has the first row', async () =>
+      expect((await db.query(own.SELECT, [inbox, 0, 1])).rowCount).to.equal(1),
+    );
+    await whileReplicaPauses(db, async () => {
+      for (const id of 'bcd') await send(id);
+      await pause(REPLICA_PAUSE_MS);
+    });
+    await send('e');
+    expect(await Promise.all(copies), violation('a replica lost rows')).to.deep.equal(['abcde', 'ae']);
+  });
+
+  async function whileReplicaPauses(db: Pool, work: () => Promise<void>): Promise<void> {
     await eventually('the replica has the table', () => db.query('SELECT FROM messages'));
     await asAdmin(replica, 'SELECT pg_wal_replay_pause()');
     try {
@@ -341,15 +387,11 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
         const { rows } = await db.query('SELECT pg_get_wal_replay_pause_state() AS state');
         expect(rows).to.deep.equal([{ state: 'paused' }]);
       });
-      await insert('a');
-      await read(feed);
-      expect([messages.size, cursors], violation('a cursor passed an unseen row')).to.deep.equal([0, [0n]]);
+      await work();
     } finally {
       await asAdmin(replica, 'SELECT pg_wal_replay_resume()');
     }
-    receive(await feed.sync(inbox, 0, { waitMs: 60_000 }));
-    expectMessages({ a: 'first' });
-  });
+  }
 
   describe('after a promotion that loses commits', () => {
     let former: Recipes;
@@ -372,7 +414,7 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
       await insert('new');
       await read();
       expectMessages({ kept: 'lost', lost: 'first', new: 'first' });
-      [messages, cursors] = [new Map(), []];
+      [messages, resume] = [new Map(), undefined];
       await read();
       expectMessages({ kept: 'first', new: 'first' });
     });

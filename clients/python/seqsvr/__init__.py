@@ -16,7 +16,7 @@ from ._errors import (
 )
 from ._feed.blocking import Feed, Follow
 from ._feed.paging import Page
-from ._feed.position import position_of
+from ._feed.position import position_of, resume_at
 from ._feed.results import IdFailure, IdPage, SyncManyResult
 from ._follower import Follower, Reader
 from ._subscriptions import Range
@@ -49,4 +49,5 @@ __all__ = [
     "Transaction",
     "UsageError",
     "position_of",
+    "resume_at",
 ]

@@ -24,6 +24,11 @@ class Answer(NamedTuple):
     """In order. It is None if the node has only said that nothing is above the cursor."""
     arrived_at: float
 
+    def named_now(self) -> list[RecentRange]:
+        """Returns the ranges that have not ended."""
+        now = time.monotonic()
+        return [it for it in self.recent or () if it.ends_at > now]
+
 
 def parse_answer(up_to: int, latest: int, ranges: Iterable[Iterable[str | bytes]]) -> Answer:
     """Call it AFTER the arrival, from which the milliseconds of each range count."""

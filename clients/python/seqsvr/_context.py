@@ -8,7 +8,7 @@ import asyncio
 import sys
 import threading
 from collections.abc import Callable, Coroutine
-from contextvars import Context, ContextVar
+from contextvars import Context, ContextVar, copy_context
 from typing import Any
 
 _variables: list[ContextVar[Any]] = []
@@ -38,6 +38,12 @@ def task_variable[T](name: str) -> ContextVar[T | None]:
     return variable
 
 
+def callers_context() -> Context:
+    """Returns a copy of the current context, without what this thread got from its creator."""
+    drop_inherited()
+    return copy_context()
+
+
 def drop_inherited() -> None:
     """Clears the task variables that this thread got from its creator.
 
@@ -50,15 +56,13 @@ def drop_inherited() -> None:
         is_current = _probe in inherited
     if is_current:
         _thread_state.has_dropped = True
-        for variable in _variables:
+    for variable in _variables:
+        # `asyncio.run` gives its task a copy of the thread's context.
+        if is_current or (variable.get() is inherited.get(variable) and _is_in_task()):
             variable.set(None)
 
 
-def is_inherited_by_task(variable: ContextVar[Any]) -> bool:
-    """Tells whether the current task has the value that its thread got from its creator."""
-    inherited = _inherited_context()
-    if inherited is None or inherited.get(variable) is not variable.get():
-        return False
+def _is_in_task() -> bool:
     try:
         return asyncio.current_task() is not None
     except RuntimeError:  # This thread runs no event loop.

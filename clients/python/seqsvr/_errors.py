@@ -69,7 +69,10 @@ class NotVisibleError(SeqError):
 
 
 class CursorAheadError(SeqError):
-    """A cursor is above its counter, so its reader would skip new records. Start it from 0."""
+    """A reader would skip records, so it must discard its rows and start from 0.
+
+    Its cursor is above its counter. In a feed, it may also be of another id, or behind a purge.
+    """
 
     code = "OUT_OF_RANGE"
 

@@ -9,7 +9,7 @@ from . import _django
 from ._attempt import Attempt, WatchedWrite
 from ._callbacks import value_of
 from ._commit import end_after_django, end_all
-from ._context import drop_inherited, is_inherited_by_task, task_variable
+from ._context import drop_inherited, task_variable
 from ._errors import RolledBack, TryAgainError, UsageError, log
 from ._ticket import Ticket
 from ._transport.commands import Commands
@@ -158,5 +158,4 @@ def scope_of(scope: BaseScope | None, *, independent: bool) -> BaseScope | None:
 def _callers_scope() -> BaseScope | None:
     """A pool's thread outlives the scope in which it was started, and may run event loops later."""
     drop_inherited()
-    scope = current_scope.get()
-    return None if scope and not scope._is_open and is_inherited_by_task(current_scope) else scope
+    return current_scope.get()

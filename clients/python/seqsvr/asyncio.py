@@ -4,18 +4,19 @@ import asyncio
 import weakref
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
-from contextvars import copy_context
 from typing import Any, Self, cast, overload
 
 import redis.asyncio
 
 from ._callbacks import check_callback
+from ._context import callers_context
 from ._errors import LateCommitError, SeqError, UsageError, or_valkey
 from ._feed.batch_poll import BatchPoll, Cursors
 from ._feed.grouped_follow import Group, GroupedFollow
 from ._feed.paging import Page
 from ._feed.poll import Poll
 from ._feed.position import Cursor
+from ._feed.present import Present
 from ._feed.push import Push
 from ._feed.results import SyncManyResult
 from ._feed.runtime import LoopRuntime
@@ -341,11 +342,15 @@ class Feed:
 
     async def sync(self, id: Id, cursor: Cursor = None, wait_s: float = 0) -> Page:
         """Does `seqsvr.Feed.sync`, and also raises TIMEOUT if `read` runs too long."""
-        return await Poll(self._table, id, cursor, copy_context()).run(wait_s)
+        return await Poll(self._table, id, cursor, callers_context()).run(wait_s)
 
     async def sync_many(self, cursors: Cursors) -> SyncManyResult:
         """Does `seqsvr.Feed.sync_many`. An id also fails with TIMEOUT if `read` runs too long."""
-        return await BatchPoll(self._table, copy_context()).run(cursors)
+        return await BatchPoll(self._table, callers_context()).run(cursors)
+
+    async def present(self, id: Id) -> str:
+        """Does `seqsvr.Feed.present`."""
+        return await Present(self._table, id, None, callers_context()).run()
 
     def follow(self, id: Id, cursor: Cursor = None) -> Follow:
         """Yields a page to `async for` whenever there are new rows or a new cursor.
@@ -367,7 +372,7 @@ class Follow:
         self._lock = asyncio.Lock()
         self._device: Push | SeqError
         try:
-            terms = table, id, cursor, copy_context()
+            terms = table, id, cursor, callers_context()
             self._device = device = GroupedFollow(*terms, groups) if table.shared else Push(*terms)
             _call_when_dropped(self, device.end)
         except SeqError as error:

@@ -25,7 +25,7 @@ from seqsvr._feed.sent_rows import SentRows
 from seqsvr._feed.threads import Scheduler, Threads
 from seqsvr._waiting import Latch
 
-PAGE = {"rows": [{"seq": 1}], "cursor": "1", "resume": "r1", "more": False}
+PAGE = {"rows": [{"seq": 1}], "cursor": "1", "resume": "r1~e8b7be43", "more": False}
 tenant = ContextVar("tenant", default=None)
 
 
@@ -76,8 +76,11 @@ def test_invalid_result(client, result):
 )
 def test_kinds_of_ids(gateway, client, id, counter, words, encoded):
     batches = []
-    client.feed(read, lambda batch: batches.append(json.loads(batch)) or "1", counter).sync(id)
-    assert (gateway.got["SEQ.STABLE"][0][2:4], batches) == (words, [[[encoded, "1"]]])
+    client.feed(read, lambda batch: batches.append(json.loads(batch)) or "1,0", counter).sync(id)
+    assert (gateway.got["SEQ.STABLE"][0][2:4], batches) == (
+        words,
+        [[[encoded, "1"], [encoded, "0"]]],
+    )
 
 
 @pytest.mark.parametrize(
@@ -123,7 +126,7 @@ def test_lazy_read_runs_for_its_caller_and_a_raise_for_none(client):
         seen.append((tenant.get(), threading.current_thread() is own))
         return result
 
-    feed = client.feed(lambda *request: map(note, read(*request)), lambda _: note("1"))
+    feed = client.feed(lambda *request: map(note, read(*request)), lambda _: note("1,0"))
     tenant.set("ada")
     feed.sync("a")
     feed.follow("a", 0, pages.put)
@@ -151,7 +154,7 @@ def test_shared_read_finds_no_thread_local_value_of_an_earlier_callback(client):
         local.session = "an old snapshot"
         return result
 
-    feed = client.feed(lambda *request: note(read(*request)), lambda _: note("1"), shared=True)
+    feed = client.feed(lambda *request: note(read(*request)), lambda _: note("1,0"), shared=True)
     assert [feed.sync("a") for _ in range(3)] == [PAGE] * 3
     assert seen[1::2] == [{}] * 3  # Each read follows a raise.
 
@@ -168,7 +171,7 @@ def test_message_to_the_long_polls_of_many_threads_makes_one_raise_and_one_read(
     gateway.script["SEQ.STABLE"], gateway.state, calls = [], "0 0", []
     feed = client.feed(
         lambda *request: calls.append("read") or read(*request),
-        lambda _: calls.append("raise") or "1",
+        lambda _: calls.append("raise") or "1,0",
         shared=True,
     )
     with ThreadPoolExecutor(50) as threads:
@@ -230,7 +233,7 @@ def test_row_above_its_counter_fails_the_read_and_blames_no_argument(gateway, cl
 
 def test_row_that_is_newer_than_the_answer_is_early(gateway, client):
     gateway.script["SEQ.STABLE"] = []
-    assert client.feed(read).sync("a") == {**PAGE, "cursor": "0", "resume": "r0.0-1"}
+    assert client.feed(read).sync("a") == {**PAGE, "cursor": "0", "resume": "r0.0-1~e8b7be43"}
 
 
 @pytest.mark.parametrize(("trust_settles", "resume"), [(False, "r1.1-2"), (True, "r4")])
@@ -242,7 +245,8 @@ def test_cursor_passes_a_recent_number_only_with_its_row(gateway, client, trust_
         trust_settles=trust_settles,
     )
     page = feed.sync("a")
-    assert (page.rows, page.resume, seqsvr.position_of(resume)) == (rows, resume, page.cursor)
+    assert (page.rows, page.resume) == (rows, f"{resume}~e8b7be43")
+    assert seqsvr.position_of(page.resume) == page.cursor
     assert feed.sync("a", resume).rows == []
 
 
@@ -278,7 +282,7 @@ async def test_batch_that_has_timed_out_is_not_split(async_client):
         batches.clear()
         syncs = [feed.sync(id) for id in "abcde"]
         errors = await asyncio.gather(*syncs, return_exceptions=True)
-        ids = [id for batch in batches for id, _ in json.loads(batch)]
+        ids = [id for batch in batches for id, up_to in json.loads(batch) if up_to != "0"]
         assert "TIMEOUT" in {error.code for error in errors}
         assert re.search("raise_marks did not return.* pool", " ".join(map(str, errors)))
         assert len(ids) == len(set(ids))
@@ -377,7 +381,7 @@ def test_closing_a_feed_ends_a_sync_that_retries_in_an_outage(gateway, client):
 
 async def test_signal_handler_may_close_a_feed(gateway, async_client):
     feed = async_client.feed(read)
-    poll = asyncio.create_task(feed.sync("a", 1, wait_s=600))
+    poll = asyncio.create_task(feed.sync("a", "r1", wait_s=600))
     await eventually(lambda: gateway.got["SUBSCRIBE"])
     previous = signal.signal(signal.SIGUSR1, lambda *_: feed.close())
     try:
@@ -397,7 +401,7 @@ def test_blocked_devices_delay_no_other(client):
 
 def test_waiting_devices_share_a_thread_and_a_dropped_feed_keeps_nothing(client):
     pages, own_read = [], lambda *request: read(*request)
-    feed, dropped = client.feed(own_read, lambda _: "1"), weakref.ref(own_read)
+    feed, dropped = client.feed(own_read, lambda _: "1,0"), weakref.ref(own_read)
     follows = [feed.follow("a", 0, lambda it: pages.append(it) or Future()) for _ in range(300)]
     until(lambda: len(pages) == 300 and len(feed_threads()) == 1)
     while follows:
@@ -417,7 +421,7 @@ def test_page_comes_again_after_deliver_has_failed(client):
 
 
 def test_feed_works_again_after_its_client_was_closed(client):
-    feed, pages = client.feed(read, lambda _: "1"), queue.Queue()
+    feed, pages = client.feed(read, lambda _: "1,0"), queue.Queue()
     for _ in range(2):
         with client:
             feed.follow("a", 0, pages.put)
@@ -430,7 +434,7 @@ def test_next_event_loop_works_after_one_has_ended_during_a_raise(async_client):
 
     async def raise_marks(batch):
         calls.append(batch)
-        return await asyncio.Future() if len(calls) == 1 else "1"
+        return await asyncio.Future() if len(calls) == 1 else "1,0"
 
     async def leave():
         task = asyncio.create_task(feed.sync("a"))
@@ -454,7 +458,7 @@ async def test_cancelled_callers_affect_no_other_and_lose_no_page(async_client, 
 
     feed = async_client.feed(
         lambda *request: answer("read", read(*request)),
-        lambda _: answer("raise", "1"),
+        lambda _: answer("raise", "1,0"),
         concurrency=1,
     )
     follows = [feed.follow("a") for _ in range(3)]
@@ -528,7 +532,7 @@ async def test_break_unsubscribes_and_rows_may_be_an_async_iterable(gateway, asy
 
 async def test_closing_the_client_ends_follows_and_long_polls(gateway, async_client):
     feed = async_client.feed(read)
-    poll = asyncio.create_task(feed.sync("a", 1, wait_s=600))
+    poll = asyncio.create_task(feed.sync("a", "r1", wait_s=600))
     await eventually(lambda: gateway.got["SUBSCRIBE"])
     follow = feed.follow("a")
     await async_client.aclose()
@@ -565,3 +569,13 @@ def test_position_of_names_the_cursor_as_the_wrong_argument(given):
     with pytest.raises(seqsvr.SeqError) as caught:
         seqsvr.position_of(given)
     assert (caught.value.code, caught.value.argument) == ("INVALID_ARGUMENT", "cursor")
+
+
+@pytest.mark.parametrize("id", ["123456789", 123456789, b"123456789"])
+def test_resume_names_its_id_by_the_crc32_of_its_text_or_bytes(client, id):
+    assert client.feed(read, counter=lambda _: "a").sync(id).resume == "r1~cbf43926"
+
+
+def test_resume_at_turns_a_number_into_a_resume_and_keeps_a_resume():
+    given = 42, "42", None, "r42.1-2"
+    assert [seqsvr.resume_at(it) for it in given] == ["r42~v", "r42~v", "r0~v", "r42.1-2"]

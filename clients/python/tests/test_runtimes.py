@@ -56,7 +56,7 @@ async def test_no_task_of_the_library_comes_from_the_task_factory(gateway, async
     made = []
     asyncio.get_running_loop().set_task_factory(factory)
     await async_client.write("a", str)
-    await anext(async_client.feed(read, lambda _: "1", shared=True).follow("a", 0))
+    await anext(async_client.feed(read, lambda _: "1,0", shared=True).follow("a", 0))
     assert [it for it in made if Path(it.cr_code.co_filename).is_relative_to(LIBRARY)] == []
 
 
@@ -89,13 +89,14 @@ def test_sync_in_a_pool_is_outside_the_scope_that_started_its_thread(client, poo
         assert pool.submit(client.feed(read).sync, "a").result().rows == [{"seq": 1}]
 
 
-def test_event_loop_in_a_pool_ignores_the_scope_that_once_started_its_thread(
+def test_event_loop_in_a_pool_ignores_the_scope_that_started_its_thread(
     gateway, client, async_client, pool
 ):
     with client.scope():
-        pool.submit(int).result()
+        pool.submit(asyncio.run, async_client.write("a", str)).result()
+        assert gateway.ended() == {1: "settled"}
     pool.submit(asyncio.run, async_client.write("a", str)).result()
-    assert gateway.ended() == {1: "settled"}
+    assert gateway.ended() == {1: "settled", 2: "settled"}
 
 
 async def test_write_in_a_copy_of_the_context_joins_its_scope(gateway, client, async_client):

@@ -1,13 +1,16 @@
 import { Canceller, type CancelSignal } from '../../base/cancellation.ts';
 import { SeqError } from '../../base/errors.ts';
-import { type RecentRange } from '../../model/recent.ts';
+import { shortestMs } from '../../model/lease.ts';
+import { recentAfter, type RecentRange } from '../../model/recent.ts';
 import { showId } from '../delay-warnings.ts';
 import { withArgument } from '../errors.ts';
 import type { HeardAnswer } from '../reading/shared-watches.ts';
 import { higherOf, type StableTracker } from '../reading/stable-tracker.ts';
 import { rowAboveError } from './counter-check.ts';
-import { type Page, Paging } from './paging.ts';
+import { skipMsOf } from './gaps.ts';
+import { lowestOf, type Page, Paging } from './paging.ts';
 import type { Device, FeedParts } from './parts.ts';
+import { mustRestartError, type Skip } from './position.ts';
 import { Scan } from './scan.ts';
 
 /** While a waiting device gets nothing new behind a gap, it checks this often that a short result is the end. */
@@ -34,6 +37,8 @@ export class DeviceReader<Row, Id> {
   #upTo: bigint;
   /** How far the cursor may go: `upTo`, or the mark if that is lower. */
   #safe: bigint;
+  /** The highest purged number that the mark has reported. */
+  #purged = 0n;
   /** A row may have been committed since the last read began. */
   #hasHint = false;
   #gapDueAtMs = Number.POSITIVE_INFINITY;
@@ -45,7 +50,7 @@ export class DeviceReader<Row, Id> {
     this.#device = device;
     this.#onMarkRisen = onMarkRisen;
     this.#start = device.position.cursor;
-    this.#paging = new Paging(device.position, feed);
+    this.#paging = new Paging(device, feed);
     this.#upTo = this.#start;
     this.#safe = this.#start;
   }
@@ -112,9 +117,13 @@ export class DeviceReader<Row, Id> {
     this.#feed.marks?.removeListener(this.#device.key, this.#onMarkRisen);
   }
 
+  get heard(): HeardAnswer | undefined {
+    return this.#heard;
+  }
+
   async ask(): Promise<void> {
     const { stable } = await this.#askOwner(this.#start, { strict: false });
-    this.#upTo = higherOf(this.#start, stable);
+    this.#upTo = higherOf(this.#upTo, stable);
     this.#askedToken = this.#heard?.answer.token;
     this.#hasHint = this.#latest > this.#start;
   }
@@ -135,12 +144,23 @@ export class DeviceReader<Row, Id> {
     const { id, key } = this.#device;
     const upTo = this.#upTo;
     // `safe` begins at the device's own cursor, so that is never raised. It could lock timely writers out.
-    if (marks === undefined || upTo <= this.#safe) this.#safe = upTo;
-    else
-      this.#safe = higherOf(
-        this.#safe,
-        await this.#naming(marks.raise({ id, key, upTo }, this.#ended, this.#onMarkRisen)),
-      );
+    if (marks === undefined || upTo <= this.#safe) return void (this.#safe = upTo);
+    const { mark, purged } = await this.#naming(marks.raise({ id, key, upTo }, this.#ended, this.#onMarkRisen));
+    this.#safe = higherOf(this.#safe, mark);
+    this.#purged = higherOf(this.#purged, purged);
+  }
+
+  /**
+   * Returns the `resume` just below the recent numbers of the `first` answer. Returns `undefined` while a takeover or a
+   * busy mark keeps the cursor more than a page away from there.
+   */
+  resumeAtPresent(first: HeardAnswer): string | undefined {
+    const { pageSize } = this.#feed;
+    const { latest } = first.answer;
+    const goal = lowestOf(this.#upTo, (this.#namedIn(first)[0]?.first ?? latest + 1n) - 1n);
+    if ((goal === 0n ? latest : goal - this.#safe) > pageSize) return undefined;
+    this.#requireNoMissedPurge();
+    return this.#paging.startAt(lowestOf(goal, this.#safe));
   }
 
   /** `isWaiting` says that the caller will read again if the page has nothing new. */
@@ -155,7 +175,7 @@ export class DeviceReader<Row, Id> {
 
   /** Returns to the first position, because the device does not get the pages that were read. */
   discardPages(): void {
-    this.#paging = new Paging(this.#device.position, this.#feed);
+    this.#paging = new Paging(this.#device, this.#feed);
     this.#hasHint = true;
   }
 
@@ -184,6 +204,11 @@ export class DeviceReader<Row, Id> {
     return (this.#heard && gaps?.recentAt(this.#device.target, this.#heard, clock.now())) ?? [];
   }
 
+  /** Returns the ranges of an answer that have not ended. */
+  #namedIn({ answer, at }: HeardAnswer): RecentRange[] {
+    return recentAfter(answer.recent, Math.max(0, shortestMs(at, this.#feed.clock.now())));
+  }
+
   /** Adds the id to the errors of the feed's own rules and limits. A database's error passes unchanged. */
   #naming<Result>(step: Promise<Result>): Promise<Result> {
     return step.catch((error: unknown) => {
@@ -193,22 +218,52 @@ export class DeviceReader<Row, Id> {
   }
 
   async #read(isWaiting: boolean): Promise<Page<Row>> {
-    const { clock, gaps } = this.#feed;
+    const { clock } = this.#feed;
     this.#hasHint = false;
     for (;;) {
-      const scan = await this.#scan(isWaiting);
+      const skip = this.#paging.skipAt(clock.now().wallMs);
+      const scan = await this.#scan(skip, isWaiting);
       if (scan.groups.length > 0) await this.#requireAllocated(scan.after);
+      await this.#askForPurge(scan);
       if (this.#ended.aborted) throw this.#ended.reason;
-      const page = this.#paging.cut(scan);
+      this.#requireNoMissedPurge();
+      const page = this.#paging.cut(scan, skip?.untilMs ?? this.#skipUntilMs(scan));
       if (page === undefined) continue;
       if (this.#paging.cursor > scan.terms.cursor) this.#notePassed(scan);
-      const [gap, heard, now] = [scan.gap, this.#heard, clock.now()];
-      // The numbers beyond a full page are missing only because they were not read.
-      const isStopped = gap !== undefined && heard !== undefined && gap.first === this.#paging.cursor + 1n;
-      const pauseMs = isStopped ? gaps?.note(this.#device.target, gap, { heard, now }) : undefined;
-      this.#gapDueAtMs = now.monoMs + (pauseMs ?? Number.POSITIVE_INFINITY);
+      this.#noteGap(scan, skip);
       return page;
     }
+  }
+
+  /** A purge between the raise and the read would otherwise go unseen. */
+  async #askForPurge(scan: Scan<Row>): Promise<void> {
+    const { marks } = this.#feed;
+    if (marks === undefined || this.#heard === undefined) return;
+    const isNextRecent = this.#namedIn(this.#heard).some(({ first }) => first <= this.cursor + 1n);
+    if (this.#paging.mayPassPurge(scan, { isNextRecent }))
+      this.#purged = higherOf(this.#purged, await marks.purgedOf(this.#device, this.#ended));
+  }
+
+  #requireNoMissedPurge(): void {
+    if (this.#paging.hasMissedPurge({ purged: this.#purged, safe: this.#safe }))
+      throw mustRestartError(
+        `the rows of ${showId(this.id)} were purged up to number ${this.#purged}, but the cursor is ${this.cursor}`,
+      );
+  }
+
+  #skipUntilMs({ gap }: Scan<Row>): number | undefined {
+    const skipMs = gap && this.#heard && skipMsOf(gap, this.#heard.answer.recent);
+    return skipMs && Math.floor(this.#feed.clock.now().wallMs) + skipMs;
+  }
+
+  /** Sets the time of the next read for a missing row. A read that has skipped rows has seen only the newest gaps. */
+  #noteGap({ gap }: Scan<Row>, skip: Skip | undefined): void {
+    const { clock, gaps } = this.#feed;
+    const [first, heard, now] = [this.cursor + 1n, this.#heard, clock.now()];
+    // The numbers beyond a full page are missing only because they were not read.
+    const isStopped = gap !== undefined && heard !== undefined && (skip !== undefined || gap.first === first);
+    const pauseMs = isStopped ? gaps?.note(this.#device.target, { ...gap, first }, { heard, now }) : undefined;
+    this.#gapDueAtMs = now.monoMs + Math.min(pauseMs ?? Infinity, (skip?.untilMs ?? Infinity) - now.wallMs);
   }
 
   #notePassed({ groups, terms: { cursor } }: Scan<Row>): void {
@@ -217,9 +272,9 @@ export class DeviceReader<Row, Id> {
     if (gaps?.notePassed(this.#device.target, cursor, { row, nowMs: clock.nowMs() })) delays.noteGaps(this.id, row);
   }
 
-  async #scan(isWaiting: boolean): Promise<Scan<Row>> {
+  async #scan(skip: Skip | undefined, isWaiting: boolean): Promise<Scan<Row>> {
     const { clock, seqOf } = this.#feed;
-    const { cursor, limit } = this.#paging;
+    const [cursor, limit] = [skip?.upTo ?? this.cursor, this.#paging.limit];
     const scan = new Scan({ cursor, limit, safe: this.#safe, recent: this.#recent(), latest: this.#latest, seqOf });
     while (scan.add(await this.#device.read(scan.after, limit, this.#ended)) === 'incomplete') {
       const maySkip = isWaiting && clock.nowMs() - this.#scannedAtMs < FULL_SCAN_EVERY_MS;

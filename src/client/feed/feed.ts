@@ -1,7 +1,7 @@
 import { AsyncResource } from 'node:async_hooks';
 import { isUint8Array } from 'node:util/types';
 import { Canceller, eitherOf } from '../../base/cancellation.ts';
-import { type FeedArgument, invalid, messageOf, SeqError, show } from '../../base/errors.ts';
+import { invalid, messageOf, SeqError, show } from '../../base/errors.ts';
 import { quote } from '../../base/quote.ts';
 import { parseKey } from '../../model/keys.ts';
 import type { ClientCore } from '../core.ts';
@@ -27,14 +27,17 @@ import {
 import type { Page } from './paging.ts';
 import type { Device, FeedParts } from './parts.ts';
 import { DevicePoll } from './poll.ts';
-import { parsePosition } from './position.ts';
+import { checksumOf, parseDevicePosition } from './position.ts';
+import { findPresent } from './present.ts';
 import { DevicePush } from './push.ts';
 
 /**
  * Answers "what is new since my cursor?" from the application's table; see SeqClient.feed(). A cursor is the `resume`
- * or the `cursor` of the device's last page, and 0, `undefined` or `null` for a new device.
+ * of the device's last page, and 0, `undefined` or `null` for a new device. A feed without early rows also takes any
+ * other number. For the others, see resumeAt().
  *
- * sync() and follow() fail with OUT_OF_RANGE if the cursor is above the counter. They fail with INVALID_ARGUMENT for an
+ * sync() and follow() fail with OUT_OF_RANGE if the device must discard its rows and start again: its cursor is above
+ * the counter, belongs to another id, or is behind a purge. They fail with INVALID_ARGUMENT for an
  * invalid id or cursor, inside transaction() or scope(), if a callback's result breaks its rules, and if more than
  * 10,000 rows share a number. Only the errors of an id or a cursor have `argument`. A row above its counter fails
  * the read with UNAVAILABLE, which follow() retries.
@@ -52,6 +55,12 @@ export interface Feed<Row, Id = string> {
    * for. It outlasts outages of seqsvr and of the database, and ends with its signal, `break` or the client.
    */
   follow(id: Id, cursor?: SeqLike | null, options?: Pick<SyncOptions, 'signal'>): AsyncIterableIterator<Page<Row>>;
+  /**
+   * Returns the `resume` of a device that skips the history. Load the rows that it should show AFTER this call. Its
+   * first page can repeat the rows of the last seconds. After a crash of seqsvr, this takes the readers' wait. Rejects
+   * like sync(), and with TIMEOUT if a writer holds the mark for a minute.
+   */
+  present(id: Id, options?: Pick<SyncOptions, 'signal'>): Promise<string>;
   /** Fails all running and later syncs and follows with CLOSED. The client's writes go on. Idempotent. */
   close(): void;
   /**
@@ -148,14 +157,17 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
     return new BatchPoll(this.#parts, { signal: options.signal, readerOf }).run(parseCursors(cursors));
   }
 
+  async present(id: Id, options: SyncOptions = {}): Promise<string> {
+    checkObject(options, 'options of present', SIGNAL_KEYS);
+    this.#checkCaller(options);
+    return findPresent(this.#parts, this.#deviceOf(id, 0n, options));
+  }
+
   /** A generator could not return while it waits, and would keep its last page in memory. */
   follow(id: Id, cursor?: SeqLike | null, options: SyncOptions = {}): AsyncIterableIterator<Page<Row>> {
     checkObject(options, 'options of follow', SIGNAL_KEYS);
     this.#checkCaller(options);
-    const device = this.#deviceOf(id, cursor, options);
-    const pages = this.#options.shared
-      ? new GroupedFollow(this.#parts, device, this.#openGroups)
-      : new DevicePush(this.#parts, device);
+    const pages = this.#pagesOf(id, cursor, options);
     let pending: Promise<Page<Row> | undefined> | undefined;
     const iterator: AsyncIterableIterator<Page<Row>> = {
       [Symbol.asyncIterator]: () => iterator,
@@ -181,6 +193,19 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
     this.#closing.abort(new SeqError('CLOSED', 'the feed was closed'));
   }
 
+  #pagesOf(id: Id, cursor: unknown, options: SyncOptions): Pick<DevicePush<Row, Id>, 'next' | 'end'> {
+    try {
+      const device = this.#deviceOf(id, cursor, options);
+      return this.#options.shared
+        ? new GroupedFollow(this.#parts, device, this.#openGroups)
+        : new DevicePush(this.#parts, device);
+    } catch (error) {
+      if (!SeqError.is(error, 'OUT_OF_RANGE')) throw error;
+      // The loop gets every reason to start again in the same way.
+      return { next: () => Promise.reject(error), end: () => undefined };
+    }
+  }
+
   #checkCaller({ signal }: SyncOptions): void {
     checkSignal(signal);
     if (this.#core.writer.scopes.innermost?.isInTransaction)
@@ -189,22 +214,22 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
 
   #deviceOf(id: Id, cursor: unknown, { signal }: SyncOptions): Device<Row, Id> {
     const { counter, read, shared } = this.#options;
-    const key = parse('id', () => encodeId(id));
+    const key = checkingId(() => encodeId(id));
     if (counter === undefined && typeof id !== 'string')
       throw invalid(`an id must be a string unless the feed has the option counter, got ${show(id)}`);
-    const given = parse('id', () =>
-      counter === undefined ? new CounterHandle(this.#core, parseKey(id)) : counter(id),
-    );
+    const given = checkingId(() => (counter === undefined ? new CounterHandle(this.#core, parseKey(id)) : counter(id)));
     const target = targetOf(given);
-    parse('id', () => this.#core.writer.checkSpelling(target));
+    checkingId(() => this.#core.writer.checkSpelling(target));
     const context = read === undefined || shared ? undefined : new AsyncResource('seqsvr.read');
     const ownId = shared ? copyOf(id) : id;
+    const checksum = checksumOf(id);
     return {
       id: ownId,
       key,
+      checksum,
       signal,
       target,
-      position: parse('cursor', () => parsePosition(cursor ?? 0n)),
+      position: parseDevicePosition(cursor, { checksum, early: this.#parts.early }),
       read: (after, limit, ended) => this.#reads.run({ id: ownId, key, after, limit, context }, ended),
     };
   }
@@ -249,10 +274,10 @@ function copyOf<Id>(id: Id): Id {
   return isUint8Array(id) ? (Uint8Array.prototype.slice.call(id) as Id) : id;
 }
 
-function parse<Value>(argument: FeedArgument, parseIt: () => Value): Value {
+function checkingId<Value>(parseIt: () => Value): Value {
   try {
     return parseIt();
   } catch (error) {
-    throw withArgument(error, argument);
+    throw withArgument(error);
   }
 }

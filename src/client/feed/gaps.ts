@@ -11,6 +11,9 @@ import type { Target } from '../routing/table.ts';
 const PAUSE_FACTOR = 8;
 const PAUSE_MIN_MS = 100;
 const PAUSE_MAX_MS = 4_000;
+/** The rows behind a gap are read again after this share of the time in which they were written. */
+const SKIP_SHARE = 1 / 4;
+export const SKIP_MAX_MS = PAUSE_MAX_MS;
 /** How many counters with gaps a feed remembers. Above it, the least recently read one starts its waits anew. */
 const COUNTERS_MAX = 100_000;
 /** A cursor waits often if it has passed this many gaps of one kind within the window. */
@@ -51,6 +54,17 @@ export function gapIn(
     gap = { first: gap?.first ?? first, last, leftMs: Math.max(gap?.leftMs ?? 0, range.leftMs) };
   }
   return gap;
+}
+
+/**
+ * Returns how long reads may skip the rows behind a gap, or `undefined` if that is not worth it. A feed thus reads each
+ * of those rows about five times, at any rate of writes.
+ */
+export function skipMsOf(gap: Gap, recent: readonly RecentRange[]): number | undefined {
+  const behind = recent.filter(({ last }) => last >= gap.first);
+  const spanMs = (behind.at(-1)?.leftMs ?? 0) - (behind[0]?.leftMs ?? 0);
+  const skipMs = Math.floor(Math.min(SKIP_SHARE * spanMs, SKIP_MAX_MS, gap.leftMs));
+  return skipMs >= PAUSE_MIN_MS ? skipMs : undefined;
 }
 
 /**

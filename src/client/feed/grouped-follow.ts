@@ -59,7 +59,9 @@ export class GroupedFollow<Row, Id> {
   #request(): void {
     const { key, target } = this.#device;
     const position = this.#resume === undefined ? this.#device.position : parsePosition(this.#resume);
-    const place = position.early.length === 0 ? `${position.cursor} ${key} ${typeof target} ${target}` : undefined;
+    const purged = position.resume === undefined ? 'new' : position.purged;
+    const place =
+      position.early.length === 0 ? `${position.cursor} ${purged} ${key} ${typeof target} ${target}` : undefined;
     const open = place === undefined ? undefined : this.#openGroups.get(place);
     if (open !== undefined) this.#leave();
     const group = open ??

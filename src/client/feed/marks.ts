@@ -41,6 +41,14 @@ interface Raise<Id> {
   readonly upTo: bigint;
 }
 
+/** What the database says about a counter. */
+export interface Marked {
+  /** How far a cursor may go. */
+  readonly mark: bigint;
+  /** The highest number of a row that was purged, or 0. */
+  readonly purged: bigint;
+}
+
 /** A counter whose raise has met an open writer. */
 interface Busy<Id> extends Raise<Id> {
   upTo: bigint;
@@ -61,7 +69,7 @@ interface Busy<Id> extends Raise<Id> {
 /** Raises the marks of one feed. Callers never wait for a writer: busy counters are raised in the background. */
 export class Marks<Id> {
   readonly #options: MarksOptions<Id>;
-  readonly #raises: CallbackQueue<Raise<Id>, bigint>;
+  readonly #raises: CallbackQueue<Raise<Id>, Marked>;
   readonly #waitingRaises: CallbackQueue<Busy<Id>, bigint>;
   readonly #busy = new Map<string, Busy<Id>>();
   #isRetrying = false;
@@ -78,7 +86,7 @@ export class Marks<Id> {
       batchMax: BATCH_MAX,
       sharingKeyOf: () => '',
       merge: (waiting, added) => (added.upTo > waiting.upTo ? added : waiting),
-      call: (raises) => this.#call(raises.map(({ key, upTo }) => `[${key},"${upTo}"]`)),
+      call: (raises) => this.#raiseAll(raises),
     });
     this.#waitingRaises = new CallbackQueue({
       name: 'raiseMarks',
@@ -91,28 +99,39 @@ export class Marks<Id> {
   }
 
   /**
-   * Returns how far a cursor may go, which is at most `upTo`. That must be a stable number, NEVER a device's cursor.
-   * If the result is lower, `onChange` is called once when it is worth asking again.
+   * Returns a mark of at most `upTo`. That must be a stable number, NEVER a device's cursor.
+   * If the mark is lower, `onChange` is called once when it is worth asking again.
    */
-  async raise(raise: Raise<Id>, signal: CancelSignal, onChange: () => void): Promise<bigint> {
-    const mark = await this.#raises.run(raise, signal);
+  async raise(raise: Raise<Id>, signal: CancelSignal, onChange: () => void): Promise<Marked> {
+    const { mark, purged } = await this.#raises.run(raise, signal);
     const busy = this.#busy.get(raise.key) ?? (mark < raise.upTo ? this.#addBusy(raise) : undefined);
     if (busy !== undefined) this.#observe(busy, mark);
-    if (busy === undefined || busy.mark >= raise.upTo) return raise.upTo;
+    if (busy === undefined || busy.mark >= raise.upTo) return { mark: raise.upTo, purged };
     if (busy.mark >= busy.upTo) busy.heldSinceMs = this.#options.clock.nowMs();
     busy.upTo = higherOf(busy.upTo, raise.upTo);
     this.#noteWanted(busy);
     if (!signal.aborted) busy.listeners.add(onChange);
-    return busy.mark;
+    return { mark: busy.mark, purged };
+  }
+
+  /** Returns the highest purged number, from a call that begins after this one. */
+  async purgedOf({ id, key }: Omit<Raise<Id>, 'upTo'>, signal: CancelSignal): Promise<bigint> {
+    return (await this.#raises.run({ id, key, upTo: 0n }, signal)).purged;
   }
 
   removeListener(key: string, onChange: () => void): void {
     this.#busy.get(key)?.listeners.delete(onChange);
   }
 
+  /** An entry with 0 asks for the purged number. That is negated, so the lower of two databases' answers is safe. */
+  async #raiseAll(raises: readonly Raise<Id>[]): Promise<Marked[]> {
+    const answers = await this.#call(raises.flatMap(({ key, upTo }) => [`[${key},"${upTo}"]`, `[${key},"0"]`]));
+    return raises.map((_raise, at) => ({ mark: answers[2 * at] ?? 0n, purged: -(answers[2 * at + 1] ?? 0n) }));
+  }
+
   async #call(entries: readonly string[]): Promise<bigint[]> {
     const answer: unknown = await this.#options.raiseMarks(`[${entries.join()}]`);
-    const marks = typeof answer === 'string' && /^\d+(,\d+)*$/.test(answer) ? answer.split(',') : [];
+    const marks = typeof answer === 'string' && /^-?\d+(,-?\d+)*$/.test(answer) ? answer.split(',') : [];
     if (marks.length !== entries.length)
       throw invalid(`raiseMarks must return the text in the procedure's column marks, got ${show(answer)}`);
     return marks.map(BigInt);
@@ -165,7 +184,7 @@ export class Marks<Id> {
       return;
     }
     try {
-      this.#observe(busy, await this.#raises.run(busy, closing));
+      this.#observe(busy, (await this.#raises.run(busy, closing)).mark);
     } catch (error) {
       // The retries end until a device, which has its own backoff, gets an answer again.
       busy.upTo = busy.mark;

@@ -34,6 +34,8 @@ export interface Device<Row, Id> {
   readonly id: Id;
   /** The id as JSON. */
   readonly key: string;
+  /** Names the id in a `resume`. */
+  readonly checksum: string;
   readonly target: Target;
   readonly position: Position;
   readonly signal: AbortSignal | undefined;

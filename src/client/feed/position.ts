@@ -1,4 +1,5 @@
-import { invalid, show } from '../../base/errors.ts';
+import { crc32 } from 'node:zlib';
+import { invalid, SeqError, show } from '../../base/errors.ts';
 import { SEQ_MAX } from '../../model/ids.ts';
 import { withArgument } from '../errors.ts';
 import { cursorOf, parseCursor, type SeqLike } from '../options.ts';
@@ -8,56 +9,126 @@ import type { NumberRange } from './sent-rows.ts';
 export const SENT_ROWS_MAX = 10_000;
 /** How many ranges a `resume` lists, which keeps it at about 1 kB. The rows of later ones are sent again. */
 export const RESUME_RANGES_MAX = 200;
-/** `r` and the cursor. Each range adds the count of the numbers that were skipped before it, and its own count. */
-const RESUME = new RegExp(`^r\\d{1,19}(\\.\\d{1,19}-[1-9]\\d{0,4}){0,${RESUME_RANGES_MAX}}$`);
+/** "The format of `resume`" in docs/reader-protocol.md explains the parts. */
+const RESUME = new RegExp(
+  String.raw`^r(\d{1,19})((?:\.\d{1,19}-[1-9]\d{0,4}){0,${RESUME_RANGES_MAX}})` +
+    String.raw`(?:~([\da-f]{8})(?:~p(\d{1,19}))?(?:~s(\d{1,19})-(\d{1,15}))?)?$`,
+);
+const VOUCHED = /^r(\d{1,19})~v$/;
 
-/** What a device has. */
-export interface Position {
-  /** It has all rows up to this number. */
+/** Until a time, a device's reads may begin above its early rows instead of at its cursor. */
+export interface Skip {
+  readonly upTo: bigint;
+  /** On the wall clock, because the next poll may reach another process. It decides only when rows are read again. */
+  readonly untilMs: number;
+}
+
+/** What a `resume` says. */
+export interface Resume {
+  /** The device has all rows up to this number. */
   readonly cursor: bigint;
   /** The numbers of its early rows, ascending. They only spare it a repeat, and never move the cursor. */
   readonly early: readonly NumberRange[];
-  /** The text that the device has passed, unless that was a plain cursor. */
-  readonly resume: string | undefined;
+  /** The checksum of its id. A plain cursor and a `resume` without a suffix have none. */
+  readonly checksum?: string | undefined;
+  /** The device never had a row whose tombstone is at or below this number. */
+  readonly purged: bigint;
+  readonly skip?: Skip | undefined;
+}
+
+/** What a device has. */
+export interface Position extends Resume {
+  /** The text that the device has passed, unless that was a number or came from resumeAt(). */
+  readonly resume?: string | undefined;
 }
 
 /**
- * Returns the decimal cursor in the `resume` of a page. It also accepts the other cursors that a feed does, and
- * throws INVALID_ARGUMENT with the argument 'cursor' for any other value.
+ * Returns the decimal cursor in the `resume` of a page. It also accepts a number, and throws INVALID_ARGUMENT with the
+ * argument 'cursor' for any other value.
  */
 export function positionOf(resume: SeqLike | null | undefined): string {
+  return String(parsePosition(resume).cursor);
+}
+
+/**
+ * Turns a number into a `resume`, and returns a `resume` unchanged. You vouch that the device has ALL rows of its id up
+ * to that number, as it does for the `cursor` of a page. The highest number of its rows does not prove that. Throws
+ * INVALID_ARGUMENT with the argument 'cursor' for any other value.
+ */
+export function resumeAt(cursor: SeqLike | null | undefined): string {
+  const position = parsePosition(cursor);
+  return position.resume ?? `r${position.cursor}~v`;
+}
+
+/** Returns eight hexadecimal digits that are the same in all libraries. Text counts as its UTF-8. */
+export function checksumOf(id: unknown): string {
+  const bytes = ArrayBuffer.isView(id) ? (id as Uint8Array) : String(id);
+  return crc32(bytes).toString(16).padStart(8, '0');
+}
+
+/** Parses what a device has passed to a feed. Throws INVALID_ARGUMENT, or OUT_OF_RANGE for another id's `resume`. */
+export function parseDevicePosition(given: unknown, feed: { checksum: string; early: boolean }): Position {
+  const position = parsePosition(given);
+  if (feed.early && position.cursor > 0n && !isResumeText(given))
+    throw refusal(
+      `a feed with early rows takes the resume of a page, or 0, got the number ${position.cursor}: ` +
+        'if the device has all rows up to that number, pass it through resumeAt',
+    );
+  if (position.checksum !== undefined && position.checksum !== feed.checksum)
+    throw mustRestartError(`the resume ${show(given)} belongs to another id`);
+  return position;
+}
+
+/** Throws INVALID_ARGUMENT with the argument 'cursor' unless the value is a number, a `resume` or absent. */
+export function parsePosition(given: unknown): Position {
+  const number = isResumeText(given) ? VOUCHED.exec(given)?.[1] : (given ?? 0n);
+  if (number === undefined) return parseResume(given as string);
   try {
-    return String(parsePosition(resume ?? 0n).cursor);
+    return { cursor: parseCursor(number, 'a cursor'), early: [], purged: 0n };
   } catch (error) {
     throw withArgument(error, 'cursor');
   }
 }
 
-/** Throws INVALID_ARGUMENT unless the value is a cursor or a `resume`. */
-export function parsePosition(given: unknown): Position {
-  if (typeof given !== 'string' || !given.startsWith('r'))
-    return { cursor: parseCursor(given, 'a cursor'), early: [], resume: undefined };
-  const refusal = (): unknown => invalid(`a resume must be that of a page, unchanged, got ${show(given)}`);
-  if (!RESUME.test(given)) throw refusal();
-  const [head, ...ranges] = given.slice(1).split('.');
-  const cursor = cursorOf(head);
-  if (cursor === undefined) throw refusal();
+/** `early` has at most SENT_ROWS_MAX numbers, all above the cursor, in ascending order. */
+export function resumeOf({ cursor, early, checksum, purged, skip }: Resume): string {
+  const ranges = early
+    .slice(0, RESUME_RANGES_MAX)
+    .map(({ first, last }, at) => `.${first - (early[at - 1]?.last ?? cursor) - 1n}-${last - first + 1n}`);
+  const purge = purged > cursor ? `~p${purged}` : '';
+  const skipped = skip && early.length <= RESUME_RANGES_MAX ? `~s${skip.upTo}-${skip.untilMs}` : '';
+  return `r${cursor}${ranges.join('')}~${checksum}${purge}${skipped}`;
+}
+
+/** The error that tells a device to discard its copy. */
+export function mustRestartError(cause: string): SeqError {
+  const options = { definite: true, argument: 'cursor' } as const;
+  return new SeqError('OUT_OF_RANGE', `${cause}: the device must discard its rows, and start from 0`, options);
+}
+
+function isResumeText(given: unknown): given is string {
+  return typeof given === 'string' && given.startsWith('r');
+}
+
+function parseResume(resume: string): Position {
+  const fail = (): never => {
+    throw refusal(`a resume must be that of a page, unchanged, got ${show(resume)}`);
+  };
+  const [, head, ranges = '', checksum, purged = '0', skipUpTo, untilMs] = RESUME.exec(resume) ?? fail();
+  const cursor = cursorOf(head) ?? fail();
   const early: NumberRange[] = [];
   let [last, total] = [cursor, 0n];
-  for (const range of ranges) {
+  for (const range of ranges.split('.').slice(1)) {
     const [skipped = 0n, count = 0n] = range.split('-').map(BigInt);
     last += skipped + count;
     total += count;
     early.push({ first: last - count + 1n, last });
   }
-  if (last > SEQ_MAX || total > SENT_ROWS_MAX) throw refusal();
-  return { cursor, early, resume: given };
+  if (last > SEQ_MAX || total > SENT_ROWS_MAX) fail();
+  const skip = skipUpTo === undefined ? undefined : { upTo: cursorOf(skipUpTo) ?? fail(), untilMs: Number(untilMs) };
+  return { cursor, early, checksum, purged: cursorOf(purged) ?? fail(), skip, resume };
 }
 
-/** `early` has at most SENT_ROWS_MAX numbers, all above the cursor, in ascending order. */
-export function resumeOf(cursor: bigint, early: readonly NumberRange[]): string {
-  const ranges = early
-    .slice(0, RESUME_RANGES_MAX)
-    .map(({ first, last }, at) => `.${first - (early[at - 1]?.last ?? cursor) - 1n}-${last - first + 1n}`);
-  return `r${cursor}${ranges.join('')}`;
+function refusal(message: string): unknown {
+  return withArgument(invalid(message), 'cursor');
 }

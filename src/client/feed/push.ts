@@ -8,6 +8,7 @@ import { WaitingRead } from './waiting-read.ts';
 
 /** The backoff after a failed callback. */
 const RETRY_BACKOFF = { baseMs: 200, maxMs: 5_000 };
+const FINAL_CODES: ReadonlySet<string> = new Set(['INVALID_ARGUMENT', 'OUT_OF_RANGE', 'PROTOCOL']);
 
 /**
  * - `new`: no page has been requested yet.
@@ -42,7 +43,7 @@ export class DevicePush<Row, Id> extends WaitingRead<Row, Id> {
         }
         attempt = 0;
       } catch (error) {
-        if (SeqError.is(error, 'INVALID_ARGUMENT') || SeqError.is(error, 'PROTOCOL')) this.fail(error);
+        if (SeqError.is(error) && FINAL_CODES.has(error.code)) this.fail(error);
         if (this.#hasEnded()) break;
         this.#become('mustRead');
         report(error, this.device.id);

@@ -12,6 +12,7 @@ export interface RowGroup<Row> {
 }
 
 interface ScanTerms<Row> {
+  /** The scan begins above this number, which is the device's cursor unless it skips rows. */
   readonly cursor: bigint;
   readonly limit: number;
   /** How far the cursor may go. It must be known BEFORE the first read begins. */

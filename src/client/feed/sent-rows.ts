@@ -21,7 +21,12 @@ export class SentRows {
   }
 
   has(seq: bigint): boolean {
-    return (this.#ranges[this.#placeAbove(seq) - 1]?.last ?? 0n) >= seq;
+    return this.endOfRange(seq) >= seq;
+  }
+
+  /** Returns the end of the last range that begins at or below the number, or 0. */
+  endOfRange(seq: bigint): bigint {
+    return this.#ranges[this.#placeAbove(seq) - 1]?.last ?? 0n;
   }
 
   /** Notes that the device has at least this many rows with the number. */

@@ -26,6 +26,7 @@ const RESULT = 'result ';
  * - `follow FEED ID CURSOR CALLER` does the same for each page, and waits for `reply ok`. `hangUp` ends it.
  * - `syncMany FEED IDS CURSORS CALLER 0 IS_IN_TRANSACTION` prints `result JSON`. Each item of its two lists follows a
  *   comma, and each list begins with `-`.
+ * - `present FEED ID - CALLER 0 false` prints `result RESUME`.
  * - All keep CALLER in their context. If they fail, they print `error CODE ARGUMENT: MESSAGE`, where ARGUMENT may be
  *   empty, or `error database` for a callback.
  * - `close FEED` closes the feed, writes to the key `other` with its client, and prints `ok`.
@@ -83,6 +84,12 @@ export class DrivenFeed implements TestedFeed {
     if (!line.startsWith(RESULT)) throw errorOf(line);
     // Python and Java give an absent argument as null.
     return JSON.parse(line.slice(RESULT.length), (_key, value: unknown) => value ?? undefined) as ManyPages;
+  }
+
+  async present(id: string): Promise<string> {
+    const line = await this.#library.begin('present', this.#call.id, id, '-', '-', 0, 'false').take(LIMIT_MS);
+    if (!line.startsWith(RESULT)) throw errorOf(line);
+    return line.slice(RESULT.length);
   }
 
   follow(id: string, cursor: string, caller = '-'): TestedFollow {

@@ -54,6 +54,7 @@ public final class FeedDriver {
           else new Thread(() -> call.sync(feed, words)).start();
         }
         case "syncMany" -> new Thread(() -> call.syncMany(feed, words)).start();
+        case "present" -> new Thread(() -> call.present(feed, words[3])).start();
         case "close" -> call.close(feed);
         case "follow" -> call.follow(feed, words);
         default -> {
@@ -112,6 +113,14 @@ public final class FeedDriver {
       if (error == null) print(found);
       else fail(error);
     });
+  }
+
+  private void present(Feed<String, String> feed, String key) {
+    try {
+      say("result " + feed.present(key));
+    } catch (InterruptedException | RuntimeException error) {
+      fail(error);
+    }
   }
 
   private void syncMany(Feed<String, String> feed, String[] words) {

@@ -100,6 +100,8 @@ def main() -> None:
             with client.transaction(nullcontext()) if args[5] == "true" else nullcontext():
                 if verb == "sync":
                     say_page(call_id, feeds[args[0]].sync(args[1], args[2], int(args[4]) / 1000))
+                elif verb == "present":
+                    say(call_id, "result", feeds[args[0]].present(args[1]))
                 else:
                     say(call_id, "result", json.dumps(feeds[args[0]].sync_many(cursors_of(args))))
         except (OSError, seqsvr.SeqError) as error:
@@ -120,7 +122,7 @@ def main() -> None:
             feeds[args[0]].close()
             client.write("other", str)
             say(call_id, "ok")
-        elif verb in ("sync", "syncMany"):
+        elif verb in ("sync", "syncMany", "present"):
             threading.Thread(target=sync, args=(call_id, verb, args), daemon=True).start()
         elif verb == "follow":
             caller.set(args[3])

@@ -34,6 +34,8 @@ async def run(call_id: str, verb: str, args: list[str]) -> None:
         if verb == "sync":
             async with client.transaction(nullcontext()) if args[5] == "true" else nullcontext():
                 say_page(call_id, await feed.sync(args[1], args[2], int(args[4]) / 1000))
+        elif verb == "present":
+            say(call_id, "result", await feed.present(args[1]))
         elif verb == "syncMany":
             async with client.transaction(nullcontext()) if args[5] == "true" else nullcontext():
                 say(call_id, "result", json.dumps(await feed.sync_many(cursors_of(args))))

@@ -50,7 +50,7 @@ async function pageThrough(): Promise<void> {
 /** An application's test double has only the methods that it knows. */
 async function useDouble(): Promise<void> {
   const page = { rows: [{ seq: 1 }], cursor: '1', resume: 'r1', more: false };
-  const double: ReturnType<typeof SeqClient.prototype.feed<Message>> = {
+  const double: Pick<ReturnType<typeof SeqClient.prototype.feed<Message>>, 'sync' | 'syncMany' | 'follow' | 'close'> = {
     sync: () => Promise.resolve(page),
     syncMany: () => Promise.resolve({ pages: [{ id: 'any', ...page }], errors: [], more: false, partial: false }),
     async *follow() {

@@ -13,7 +13,7 @@ const IDLE_POLLS: Scenarios = {
     await feed.sync(a, cursor);
     expect(table.reads).to.have.length(1);
     for (const waitMs of [0, QUIET_MS, 0]) {
-      expect(await feed.sync(a, cursor, { waitMs })).to.deep.equal(pageAt(cursor));
+      expect(await feed.sync(a, cursor, { waitMs })).to.deep.equal(pageAt(a, cursor));
       expect((await feed.sync(b, other, { waitMs })).cursor).to.equal(other);
     }
     expect([table.reads.length, table.raises.length]).to.deep.equal([1, 0]);

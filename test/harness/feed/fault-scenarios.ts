@@ -43,7 +43,7 @@ const SHORT_RESULTS: Scenarios = {
       const feed = await open({ shared });
       const follow = call === 'follow' ? feed.follow(id, '0') : undefined;
       const first = await (follow?.next() ?? feed.sync(id, '0'));
-      expect(first).to.deep.equal(pageAt(gap, { rows: [`${seq}:row:`], more: true }));
+      expect(first).to.deep.equal(pageAt(id, gap, { rows: [`${seq}:row:`], more: true }));
       expect((await (follow?.next() ?? feed.sync(id, gap)))?.rows).to.deep.equal([`${edit}:row:`]);
       follow?.hangUp();
     }

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { EARLY_ROWS_MAX } from '../../../src/client/feed/paging.ts';
-import { RESUME_RANGES_MAX } from '../../../src/client/feed/position.ts';
+import { checksumOf, RESUME_RANGES_MAX } from '../../../src/client/feed/position.ts';
 import { violation } from '../violation.ts';
 import { Copy, namesOf, outcomeOf, type Scenarios, type Scene, times } from './scene.ts';
 
@@ -101,7 +101,11 @@ const RESUMING: Scenarios = {
     await write(a, 'c');
     const feed = await open({ hasMark: false });
     const page = await feed.sync(a, '0');
-    expect([namesOf(page).length, page.cursor, page.resume]).to.deep.equal([4, `${first}`, `r${first}.1-2.1-1`]);
+    expect([namesOf(page).length, page.cursor, page.resume]).to.deep.equal([
+      4,
+      `${first}`,
+      `r${first}.1-2.1-1~${checksumOf(a)}`,
+    ]);
     expect(await feed.sync(a, page.resume)).to.deep.equal({ ...page, rows: [] });
     expect(namesOf(await feed.sync(a, page.cursor))).to.deep.equal(['a', 'b', 'c']);
     expect((await feed.syncMany({ [a]: page.resume })).pages).to.deep.equal([]);
@@ -190,6 +194,12 @@ const RESUMING: Scenarios = {
       `r${2n ** 63n}`,
       `r0.${2n ** 63n}-1`,
       'r0.0-10001',
+      'r0~',
+      'r0~1234',
+      'r0.1-1~v',
+      `r${2n ** 63n}~v`,
+      `r0~${checksumOf(a)}~p${2n ** 63n}`,
+      `r0~${checksumOf(a)}~s1`,
       tooLong,
     ])
       expect(await outcomeOf(feed.sync(a, resume)), resume).to.equal('INVALID_ARGUMENT cursor');

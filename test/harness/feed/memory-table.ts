@@ -26,6 +26,7 @@ interface Inbox {
   /** The earlier states of `rows` that a replica may still show, oldest first, each with the time of its end. */
   readonly past: { readonly rows: Rows; readonly untilMs: number }[];
   mark: bigint;
+  purged: bigint;
   writerCount: number;
   /** New writers queue behind a waiting raise. */
   waiting?: { readonly ended: Promise<void>; readonly writersGone: Canceller } | undefined;
@@ -39,6 +40,7 @@ export class MemoryTable {
   readsAtOnce = 0;
   /** Reads go to a replica that is this far behind. */
   lagMs = 0;
+  reportsPurges = true;
   /** A test sets this to delay, fail or alter a read. `rows` holds the rows as they were when the read began. */
   onRead: (rows: RowText[], read: Read) => RowText[] | Promise<RowText[]> = (rows) => rows;
   /** Runs before each raise. If it returns a string, the raise is skipped and the string is its answer. */
@@ -81,10 +83,21 @@ export class MemoryTable {
         const old = rows.get(name)?.seq ?? 0n;
         rows.set(name, { seq: old > seq ? old : seq, body });
       }
-      if (this.lagMs > 0) inbox.past.push({ rows: inbox.rows, untilMs: this.#clock.nowMs() + this.lagMs });
-      inbox.rows = rows;
+      this.#commit(inbox, rows);
       if (--inbox.writerCount === 0) inbox.waiting?.writersGone.abort(undefined);
     };
+  }
+
+  /** Deletes rows for good, and records their highest number like the mark. */
+  purge(id: string, isPurged: (row: { readonly name: string; readonly body: string }) => boolean): void {
+    const inbox = this.#inbox(id);
+    const rows = new Map(inbox.rows);
+    for (const [name, { seq, body }] of inbox.rows) {
+      if (!isPurged({ name, body })) continue;
+      rows.delete(name);
+      if (seq > inbox.purged) inbox.purged = seq;
+    }
+    this.#commit(inbox, rows);
   }
 
   async read(read: Read): Promise<RowText[]> {
@@ -100,7 +113,7 @@ export class MemoryTable {
 
   async raise(batch: string): Promise<string> {
     const entries = JSON.parse(batch) as [id: string, upTo: string, waitMs?: number][];
-    const [ids, waitMs] = [entries.map(([id]) => id), entries.find((entry) => entry.length > 2)?.[2]];
+    const [ids, waitMs] = [[...new Set(entries.map(([id]) => id))], entries.find((entry) => entry.length > 2)?.[2]];
     const raise = { ids, waitMs, startMs: this.#clock.nowMs(), endMs: Number.POSITIVE_INFINITY };
     this.raises.push(raise);
     const replacement = await this.onRaise(raise);
@@ -116,15 +129,22 @@ export class MemoryTable {
     return entries.map(([id, upTo]) => this.#tryRaise(id, BigInt(upTo))).join();
   }
 
+  #commit(inbox: Inbox, rows: Rows): void {
+    if (this.lagMs > 0) inbox.past.push({ rows: inbox.rows, untilMs: this.#clock.nowMs() + this.lagMs });
+    inbox.rows = rows;
+  }
+
   #tryRaise(id: string, upTo: bigint): bigint {
     const inbox = this.#inbox(id);
+    if (upTo === 0n) return this.reportsPurges ? -inbox.purged : 0n;
     if (inbox.mark >= upTo) return upTo;
     if (inbox.writerCount === 0) inbox.mark = upTo;
     return inbox.mark;
   }
 
   #inbox(id: string): Inbox {
-    if (!this.#inboxes.has(id)) this.#inboxes.set(id, { rows: new Map(), past: [], mark: 0n, writerCount: 0 });
+    if (!this.#inboxes.has(id))
+      this.#inboxes.set(id, { rows: new Map(), past: [], mark: 0n, purged: 0n, writerCount: 0 });
     return this.#inboxes.get(id)!;
   }
 }

@@ -45,6 +45,7 @@ export function openNodeFeed(
     sync: (id, cursor, terms = {}) => call(terms, () => feed.sync(id, cursor, { waitMs: terms.waitMs }).then(takeRows)),
     syncMany: (cursors, terms = {}) =>
       call(terms, async () => JSON.parse(JSON.stringify(await feed.syncMany(cursors))) as ManyPages),
+    present: (id) => feed.present(id).catch(throwCode),
     follow(id, cursor, caller = '-') {
       const stop = new AbortController();
       const pages = callers.run(caller, async () => feed.follow(id, cursor, { signal: stop.signal }));

@@ -3,6 +3,7 @@ import { SeededRandom } from '../seeded-random.ts';
 import { violation } from '../violation.ts';
 import type { RowText } from './memory-table.ts';
 import { Copy, failDatabase, type Scene, times } from './scene.ts';
+import { resumeAt } from '../../../src/client/client.ts';
 
 const WRITER_COUNT = 4;
 const WRITES_EACH = 30;
@@ -18,8 +19,15 @@ const PACE_MAX_MS = 600;
 const REPLICA_LAG_MS = 2_000;
 /** A writer that an outage has delayed for this long gives up, because its number could expire before it commits. */
 const WRITE_LIMIT_MS = 7_000;
+/** Longer than a number stays recent by default. */
+const AGEING_MS = 13_500;
+const RESTART = 'OUT_OF_RANGE cursor';
+
+/** The rules about positions. A control turns one off, and must then end with a copy that differs. */
+export const POSITION_RULES = ['bare numbers', 'the checksum', 'the present', 'purges'] as const;
 
 interface TrafficOptions {
+  readonly without?: (typeof POSITION_RULES)[number];
   readonly usesSyncMany?: boolean;
   readonly trustSettles?: boolean;
   /** Faults of the cluster that are under way. A device's call may then fail, and the library may warn. */
@@ -29,14 +37,15 @@ interface TrafficOptions {
 /**
  * Runs random inserts, edits, deletes, rollbacks, filtered rows, slow writers, writers that settle before they commit,
  * failing callbacks and reconnects with tiny pages, and checks that every device's copy ends equal to the table. The
- * seed also selects the mark, early rows, shared reads, a replica, a counter that all ids share, and a
- * database that cuts
- * its results. With `usesSyncMany`, every device has all of four inboxes, and mostly asks for them in one call.
+ * seed also selects the mark, early rows, shared reads, a replica, a counter that all ids share, a database that cuts
+ * its results, purges, and devices that start at the present. Devices also change their user, and send the highest
+ * number that they have. With `usesSyncMany`, every device has all of four inboxes,
+ * and mostly asks for them in one call.
  */
 export async function runRandomTraffic(
   scene: Scene,
   seed: number,
-  { usesSyncMany = false, trustSettles = false, faults }: TrafficOptions = {},
+  { usesSyncMany = false, trustSettles = false, faults, without }: TrafficOptions = {},
 ): Promise<void> {
   const { table, pause } = scene;
   const random = new SeededRandom(seed);
@@ -45,6 +54,10 @@ export async function runRandomTraffic(
   table.lagMs = seed % 5 < 2 ? (faults === undefined ? 50 : REPLICA_LAG_MS) : 0;
   const other = seed % 7 < 2 ? `${scene.a}#other` : scene.b;
   const ids = [scene.a, other, ...(usesSyncMany ? [`${scene.a}/2`, `${scene.b}/2`] : [])];
+  // A replica would need its own copy of the mark to show purges in time.
+  const [hasPurges, hasPresent] = [hasMark && table.lagMs === 0, seed % 3 === 1];
+  table.reportsPurges = without !== 'purges';
+  if (hasPresent) await Promise.all(ids.map((id) => scene.write(id, 'old'))).then(() => pause(AGEING_MS));
   const delay = () => pause(random.below(random.chance(0.03) ? 700 : 15));
   /** The last number of each inbox, once the writers have ended. */
   const lasts = new Map<string, string>();
@@ -79,24 +92,56 @@ export async function runRandomTraffic(
       commit?.();
       if (!isCareless) await settle();
       await delay();
+      if (hasPurges && random.chance(0.2)) table.purge(id, ({ body }) => body === 'tombstone');
     }
   }
 
-  const positionOf = (copy: Copy): string => (random.chance(0.7) ? copy.resume : copy.cursor);
+  // A device with a bare number is not checked for purges.
+  const positionOf = (copy: Copy): string => (hasPurges || random.chance(0.7) ? copy.resume : copy.cursor);
+  const recover = (copy: Copy) => (error: Error) => (error.message === RESTART ? copy.restart() : tolerate(error));
 
   async function connectOnce(id: string, copy: Copy): Promise<unknown> {
     if (random.chance(0.7))
       return feed
         .sync(id, positionOf(copy), { waitMs: random.pick([0, 50, 1_200]) })
-        .then((page) => random.chance(0.9) && copy.receive(page), tolerate);
+        .then((page) => random.chance(0.9) && copy.receive(page), recover(copy));
     const follow = feed.follow(id, positionOf(copy));
-    return Promise.all([copy.follow(follow, delay), pause(random.below(800)).then(() => follow.hangUp())]);
+    const following = copy.follow(follow, delay).catch(recover(copy));
+    return Promise.all([following, pause(random.below(800)).then(() => follow.hangUp())]);
+  }
+
+  /** The device still has the rows and the resume of its last user. */
+  async function changeUser(id: string, copy: Copy): Promise<void> {
+    const [lastId, last] = random.pick(allCopies);
+    if (lastId === id || last.resume === '0') return;
+    const [rows, resume] = [[...last.rows], without === 'the checksum' ? last.resume.split('~')[0]! : last.resume];
+    copy.restart(resume);
+    for (const [name, row] of rows) copy.rows.set(name, row);
+    await feed.sync(id, resume).then((page) => copy.receive(page), recover(copy));
+  }
+
+  async function startAtPresent(id: string, copy: Copy): Promise<void> {
+    const resume = without === 'the present' ? resumeAt(highestOf(table.rowsOf(id))) : await feed.present(id);
+    copy.restart(resume);
+    for (const row of table.rowsOf(id)) copy.rows.set(row.split(':')[1]!, row);
+  }
+
+  /** The feed gets a number with a leading zero as it is, because the scene vouches only for the others. */
+  async function sendHighest(id: string, copy: Copy): Promise<void> {
+    const highest = highestOf([...copy.rows.values()]);
+    if (!early || highest <= BigInt(copy.cursor)) return;
+    await feed.sync(id, `${without === 'bare numbers' ? '' : 0}${highest}`).then(
+      (page) => copy.receive(page),
+      (error: Error) => error.message === 'INVALID_ARGUMENT cursor' || tolerate(error),
+    );
   }
 
   async function syncAll(copies: ReadonlyMap<string, Copy>): Promise<void> {
     const cursors = Object.fromEntries([...copies].map(([id, copy]) => [id, positionOf(copy)]));
     const { pages = [], errors = [], more = false } = (await feed.syncMany(cursors).catch(tolerate)) ?? {};
-    expect(errors.filter(({ code }) => code !== 'UNAVAILABLE' && !passing.includes(code))).to.deep.equal([]);
+    for (const { id, code, argument } of errors)
+      if (`${code} ${argument}` === RESTART) copies.get(id)!.restart();
+      else expect(code).to.be.oneOf(['UNAVAILABLE', ...passing]);
     expect(
       !more || pages.some(({ id, cursor }) => cursor !== copies.get(id)!.cursor),
       'more needs a moved cursor',
@@ -107,18 +152,25 @@ export async function runRandomTraffic(
 
   let endMs = Number.POSITIVE_INFINITY;
   const allCopies: (readonly [id: string, copy: Copy])[] = [];
-  async function runDevice(ownId: string): Promise<void> {
+  /** Only a restless device starts again by itself, which would hide the rows that it has missed before. */
+  async function runDevice(ownId: string, { isRestless }: { isRestless: boolean }): Promise<void> {
     const copies = new Map((usesSyncMany ? ids : [ownId]).map((id) => [id, new Copy()]));
     allCopies.push(...copies);
     while ([...copies].some(([id, { cursor }]) => !lasts.has(id) || BigInt(cursor) < BigInt(lasts.get(id)!))) {
       expect(scene.nowMs(), 'the device catches up').to.be.below(endMs);
       // A device that waits for a gap to age would otherwise poll without a pause.
       if (lasts.size > 0) await pause(random.below(200));
+      else if (random.chance(0.3)) {
+        const restart = hasPresent && random.chance(0.5) ? startAtPresent : changeUser;
+        await (isRestless ? restart : sendHighest)(ownId, copies.get(ownId)!).catch(tolerate);
+      }
       await (usesSyncMany && random.chance(0.9) ? syncAll(copies) : connectOnce(ownId, copies.get(ownId)!));
     }
     const differs = violation(`with seed ${seed}, a copy differs from the table`);
-    for (const [id, { rows }] of copies)
-      expect([...rows.values()].sort(), differs).to.deep.equal(table.rowsOf(id).sort());
+    // A device keeps a tombstone that was purged after it arrived.
+    const live = (rows: Iterable<RowText>) =>
+      [...rows].filter((row) => !hasPurges || !row.endsWith(':tombstone')).sort();
+    for (const [id, { rows }] of copies) expect(live(rows.values()), differs).to.deep.equal(live(table.rowsOf(id)));
   }
 
   /** Lets the devices of a slow process reach the newest number, so that their next read is ahead of the replica. */
@@ -134,7 +186,8 @@ export async function runRandomTraffic(
     .then(() => Promise.all(faults === undefined ? [] : ids.map(catchUp)))
     .then(() => Promise.all(ids.map(async (id) => lasts.set(id, await scene.write(id, ...lastNames)))))
     .finally(() => (endMs = scene.nowMs() + CATCH_UP_LIMIT_MS));
-  await Promise.all([calm, writing, ...ids.flatMap((id) => times(deviceCount, () => runDevice(id)))]);
+  const devices = ids.flatMap((id) => times(deviceCount + 1, (at) => runDevice(id, { isRestless: at === 0 })));
+  await Promise.all([calm, writing, ...devices]);
   const unexpected = feed.warnings.filter((text) => !text.includes('#a-number-has-no-row'));
   if (faults === undefined) expect(unexpected).to.deep.equal([]);
 }
@@ -143,4 +196,8 @@ export async function runRandomTraffic(
 function cut(rows: RowText[], random: SeededRandom): RowText[] {
   const seqs = rows.map((row) => row.split(':')[0]);
   return rows.slice(0, seqs.lastIndexOf(seqs[random.below(rows.length + 1)] ?? seqs.at(-1)) + 1);
+}
+
+function highestOf(rows: readonly RowText[]): bigint {
+  return rows.map((row) => BigInt(row.split(':')[0]!)).reduce((one, other) => (one > other ? one : other), 0n);
 }

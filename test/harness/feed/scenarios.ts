@@ -7,6 +7,7 @@ import { DELAY_SCENARIOS } from './delay-scenarios.ts';
 import { FAULT_SCENARIOS } from './fault-scenarios.ts';
 import { GAP_SCENARIOS } from './gap-scenarios.ts';
 import type { RowText } from './memory-table.ts';
+import { POSITION_SCENARIOS } from './position-scenarios.ts';
 import { runRandomTraffic } from './random-traffic.ts';
 import { Copy, failDatabase, namesOf, outcomeOf, pageAt, QUIET_MS, type Scenarios, times } from './scene.ts';
 import { SYNC_MANY_SCENARIOS } from './sync-many-scenarios.ts';
@@ -20,7 +21,7 @@ const PAGES: Scenarios = {
     const second = await feed.sync(a, first.cursor);
     expect([namesOf(first).join(''), first.cursor, first.more]).to.deep.equal(['abcd', seqs[3], true]);
     expect([namesOf(second).join(''), second.cursor, second.more]).to.deep.equal(['ef', seqs[5], false]);
-    expect(await feed.sync(a, second.cursor)).to.deep.equal(pageAt(seqs[5]));
+    expect(await feed.sync(a, second.cursor)).to.deep.equal(pageAt(a, seqs[5]));
   },
 
   async 'never splits the rows of one number, even if they exceed a page'({ a, open, write }) {
@@ -110,7 +111,7 @@ const EARLY_ROWS: Scenarios = {
     const seq = await write(a, 'second');
     const feed = await open({ early: false });
     const copy = Copy.following(feed.follow(a, '0'));
-    expect(await feed.sync(a, '0')).to.deep.equal(pageAt('0'));
+    expect(await feed.sync(a, '0')).to.deep.equal(pageAt(a, '0'));
     await pause(QUIET_MS);
     await commit();
     await until(() => copy.cursor === seq);
@@ -194,11 +195,11 @@ const MARKS: Scenarios = {
   async 'rejects an answer that is not that of the procedure'({ a, table, open, write }) {
     const seq = await write(a, 'row');
     const feed = await open();
-    for (const answer of ['', 'CALL', '1,1']) {
+    for (const answer of ['', 'CALL', '1', '1,0,1']) {
       table.onRaise = () => answer;
       expect(await outcomeOf(feed.sync(a, '0')), answer).to.equal('INVALID_ARGUMENT');
     }
-    table.onRaise = () => '999999999999';
+    table.onRaise = () => '999999999999,0';
     expect((await feed.sync(a, '0')).cursor).to.equal(seq);
   },
 
@@ -389,6 +390,7 @@ export const FEED_SCENARIOS: Scenarios = {
   ...PAGES,
   ...EARLY_ROWS,
   ...GAP_SCENARIOS,
+  ...POSITION_SCENARIOS,
   ...MARKS,
   ...CALLERS,
   ...COST_SCENARIOS,

@@ -1,7 +1,8 @@
 import { randomUUID } from 'node:crypto';
 import { expect } from 'chai';
 import { type Clock, sleep } from '../../../src/base/clock.ts';
-import { type IdPage, type Page, positionOf } from '../../../src/client/client.ts';
+import { type IdPage, type Page, positionOf, resumeAt } from '../../../src/client/client.ts';
+import { checksumOf } from '../../../src/client/feed/position.ts';
 import type { scaled } from '../slowdown.ts';
 import { violation } from '../violation.ts';
 import { MemoryTable, type RowText } from './memory-table.ts';
@@ -57,6 +58,7 @@ export interface TestedFeed {
   sync(id: string, cursor: string, terms?: SyncTerms): Promise<Page<RowText>>;
   syncMany(cursors: Cursors, terms?: Omit<SyncTerms, 'waitMs'>): Promise<ManyPages>;
   follow(id: string, cursor: string, caller?: string): TestedFollow;
+  present(id: string): Promise<string>;
   /** Closes the feed, and then writes with its client. */
   close(): Promise<void>;
 }
@@ -106,8 +108,11 @@ export class Scene {
   readonly commandCount = async () => this.#backend.commandCount?.();
   /** Returns new ids that, unlike keys, never share a counter. The feed must be opened with `mapsIds`. */
   readonly unusedUids = (count: number) => times(count, () => `uid:${nextUid++}`);
-  readonly open = (settings: Partial<Settings> = {}) =>
-    this.#backend.open(this.table, { ...DEFAULTS, ...settings }).then(withCheckedPages);
+  /** Opens a feed that gets each cursor as it is. */
+  readonly openBare = (settings: Partial<Settings> = {}) =>
+    this.#backend.open(this.table, { ...DEFAULTS, ...settings });
+  /** Opens a feed whose pages are checked, and whose application vouches for every number. */
+  readonly open = (settings: Partial<Settings> = {}) => this.openBare(settings).then(withCheckedPages);
 
   /**
    * Begins a correct transaction that stores rows under one number. The returned function commits and returns the
@@ -143,6 +148,7 @@ export class Scene {
  * would fail on a duplicate.
  */
 function withCheckedPages(feed: TestedFeed): TestedFeed {
+  const vouch = (cursor: string): string => (/^[1-9]\d{0,17}$/.test(cursor) ? resumeAt(cursor) : cursor);
   const check = <Result extends Page<RowText> | undefined>(page: Result): Result => {
     const names = page === undefined ? [] : namesOf(page);
     expect(new Set(names).size, violation(`a page has a row twice: ${page?.rows.join(' ')}`)).to.equal(names.length);
@@ -155,14 +161,16 @@ function withCheckedPages(feed: TestedFeed): TestedFeed {
     get warnings() {
       return feed.warnings;
     },
-    sync: (id, cursor, terms) => feed.sync(id, cursor, terms).then(check),
+    sync: (id, cursor, terms) => feed.sync(id, vouch(cursor), terms).then(check),
+    present: (id) => feed.present(id),
     async syncMany(cursors, terms) {
-      const result = await feed.syncMany(cursors, terms);
+      const vouched = Object.entries(cursors).map(([id, cursor]) => [id, vouch(cursor)] as const);
+      const result = await feed.syncMany(Object.fromEntries(vouched), terms);
       result.pages.forEach(check);
       return result;
     },
     follow(id, cursor, caller) {
-      const follow = feed.follow(id, cursor, caller);
+      const follow = feed.follow(id, vouch(cursor), caller);
       return { next: () => follow.next().then(check), hangUp: () => follow.hangUp() };
     },
     close: () => feed.close(),
@@ -187,6 +195,12 @@ export class Copy {
     const copy = new Copy();
     void copy.follow(follow);
     return copy;
+  }
+
+  /** Discards the rows, and starts again from this position. */
+  restart(resume = '0'): void {
+    this.rows.clear();
+    [this.cursor, this.resume] = [positionOf(resume), resume];
   }
 
   receive(page: Page<RowText>): void {
@@ -214,8 +228,12 @@ export function counterNameOf(id: string): string | number {
 }
 
 /** The page of a device that has no early rows. */
-export function pageAt(cursor: string | undefined, { rows = [] as RowText[], more = false } = {}): Page<RowText> {
-  return { rows, cursor: cursor!, resume: `r${cursor}`, more };
+export function pageAt(
+  id: string,
+  cursor: string | undefined,
+  { rows = [] as RowText[], more = false } = {},
+): Page<RowText> {
+  return { rows, cursor: cursor!, resume: `r${cursor}~${checksumOf(id)}`, more };
 }
 
 export function namesOf(page: Page<RowText> | undefined): string[] {

@@ -260,7 +260,7 @@ const LIMITS: Scenarios = {
     // Answer a waiting raise at once, because waiting would only delay the test.
     table.onRaise = ({ waitMs }) => (waitMs === undefined ? undefined : '0');
     const feed = await scene.open({ pageSize: 1 });
-    const page = { id: b, ...pageAt(seq, { rows: [`${seq}:row:`] }) };
+    const page = { id: b, ...pageAt(b, seq, { rows: [`${seq}:row:`] }) };
     for (let count = 0; count < 3; count++)
       expect(await feed.syncMany(atStart([...ids, b]))).to.deep.equal({
         pages: [page],

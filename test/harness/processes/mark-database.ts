@@ -121,6 +121,24 @@ export async function tryRaise(db: SqlPool, batch: string, { feed = 'inboxes' } 
   return rows.flat()[0]!['marks'] as string;
 }
 
+/** Does tryRaise() without raising, as on a replica. */
+export async function readMarks(db: SqlPool, batch: string, { feed = 'inboxes' } = {}): Promise<string> {
+  const call =
+    db.product === 'PostgreSQL'
+      ? `SELECT seqsvr_mark.read_marks_${feed}(?) AS marks`
+      : `CALL seqsvr_mark_read_marks_${feed}(?)`;
+  return (await db.query(call, batch)).flat()[0]!['marks'] as string;
+}
+
+export function purge(
+  db: Sql & Pick<SqlPool, 'product'>,
+  condition: string,
+  { inbox = 'ada', table = 'messages' } = {},
+): Promise<unknown> {
+  const call = `CALL seqsvr_mark${db.product === 'PostgreSQL' ? '.' : '_'}purge('inboxes', ?, ?, ?)`;
+  return db.query(call, table, inbox, condition);
+}
+
 /** Takes one step of a counter's move, and returns its ticket. */
 export async function moveStep(
   db: Sql & Pick<SqlPool, 'product'>,

@@ -3,11 +3,11 @@
 import os
 from collections.abc import Callable
 from concurrent.futures import Future
-from contextvars import Context, copy_context
+from contextvars import Context
 from typing import Any, Self, cast
 
 from .._callbacks import check_callback, finish, resolve_blocking
-from .._context import drop_inherited
+from .._context import callers_context
 from .._errors import SeqError, log
 from .._transport.blocking_io import run
 from .batch_poll import BatchPoll, Cursors
@@ -15,6 +15,7 @@ from .grouped_follow import Group, GroupedFollow
 from .paging import Page
 from .poll import Poll
 from .position import Cursor
+from .present import Present
 from .push import Push
 from .results import SyncManyResult
 from .runtime import ThreadRuntime, result_of
@@ -24,8 +25,11 @@ from .table import WAIT_MAX_S, Id, Table
 class Feed:
     """Answers "what is new since my cursor?". `Client.feed` makes it.
 
-    A cursor is the `resume` or the `cursor` of the device's last page, and 0 or None for a new
-    device. A sync or follow fails with CursorAheadError if it is above the counter. It fails with
+    A cursor is the `resume` of the device's last page, and 0 or None for a new device. A feed
+    without early rows also takes any other number. For the others, see `resume_at`.
+
+    A sync or follow fails with CursorAheadError if the device must start again: its cursor is
+    above the counter, belongs to another id, or is behind a purge. It fails with
     INVALID_ARGUMENT for an invalid id or cursor, inside a transaction or scope, if a callback's
     result breaks its rules, and if over 10,000 rows share a number. Only the errors of an id or a
     cursor have `argument`. A row above its counter fails the read with UNAVAILABLE, which a follow
@@ -47,7 +51,7 @@ class Feed:
         could not start within the feed's `timeout_s` or too many have never returned, and TIMEOUT
         if `raise_marks` or a shared read ran longer.
         """
-        return run(Poll(self._table, id, cursor, _callers_context()).run(wait_s))
+        return run(Poll(self._table, id, cursor, callers_context()).run(wait_s))
 
     def sync_many(self, cursors: Cursors) -> SyncManyResult:
         """Does `sync` without a wait for up to 10,000 ids, given as a mapping or as pairs.
@@ -58,7 +62,16 @@ class Feed:
         Ids fail individually. The whole call raises INVALID_ARGUMENT for too many ids or inside a
         transaction, CLOSED, or the error of `Client.stable` if that would fail for every id.
         """
-        return run(BatchPoll(self._table, _callers_context()).run(cursors))
+        return run(BatchPoll(self._table, callers_context()).run(cursors))
+
+    def present(self, id: Id) -> str:
+        """Returns the `resume` of a device that skips the history.
+
+        Load the rows that it should show AFTER this call. Its first page can repeat the rows of the
+        last seconds. After a crash of seqsvr, this takes the readers' wait. Raises like `sync`, and
+        TIMEOUT if a writer holds the mark for a minute.
+        """
+        return run(Present(self._table, id, None, callers_context()).run())
 
     def follow(
         self,
@@ -79,7 +92,7 @@ class Feed:
         """
         check_callback("deliver", deliver)
         check_callback("on_error", on_error)
-        context = _callers_context()
+        context = callers_context()
         try:
             terms = self._table, id, cursor, context
             is_shared = self._table.shared
@@ -121,11 +134,6 @@ class Follow:
 
     def __exit__(self, *_: object) -> None:
         self.close()
-
-
-def _callers_context() -> Context:
-    drop_inherited()
-    return copy_context()
 
 
 async def _deliver_pages(

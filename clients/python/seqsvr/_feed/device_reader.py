@@ -25,10 +25,11 @@ from .._scope import current_scope
 from .._subscriptions import Subscriber
 from .._waiting import Latch
 from .counter_check import row_above_error
+from .gaps import skip_end_ms
 from .marks import Marks
 from .owners import Question
 from .paging import Page, Paging
-from .position import Cursor
+from .position import Cursor, Skip, restart_error
 from .reads import Read
 from .runtime import Job, Outcome, Runtime, Wait
 from .scan import Groups, Scan
@@ -79,6 +80,7 @@ class DeviceReader:
         self._latest = self._start  # The counter's highest number, as far as this device has heard.
         self._up_to = self._start  # The stable number, or the first cursor while that is higher.
         self._safe = self._start  # How far the cursor may go: `up_to`, or a lower mark.
+        self._purged = 0  # The highest purged number that the mark has reported.
         self._has_hint = False  # A row may have been committed since the last read.
         self._gap_due_at = math.inf  # When to read again, if a gap has stopped the last read.
         self._scanned_at = -math.inf
@@ -222,9 +224,10 @@ class DeviceReader:
         """It must run on the runtime's thread or loop, and only if `needs_raise`."""
         marks = cast(Marks, self._marks)
         with naming(self.id):
-            mark, self._mark_changed = await marks.raise_to(self.id, self._key, self._up_to, wait)
-        if mark > self._safe:
-            self._safe, self._gap_due_at = mark, math.inf
+            got, self._mark_changed = await marks.raise_to(self.id, self._key, self._up_to, wait)
+        self._purged = max(self._purged, got.purged)
+        if got.mark > self._safe:
+            self._safe, self._gap_due_at = got.mark, math.inf
 
     async def _take_news(self) -> None:
         self._news = Latch()
@@ -258,27 +261,59 @@ class DeviceReader:
         """`is_waiting` says that the caller will read again if the page has nothing new."""
         with naming(self.id):
             while True:
-                scan = await self._scan(is_waiting=is_waiting)
-                if scan.after > self._latest:
+                skip = self._paging.skip
+                scan = await self._scan(skip, is_waiting=is_waiting)
+                if scan.groups and scan.after > self._latest:
                     await self._require_allocated(scan.after)
+                await self._ask_for_purge(scan)
                 self._table.check_open()
-                if page := self._paging.cut(scan):
+                self._require_no_missed_purge()
+                if page := self._paging.cut(scan, skip.until_ms if skip else self._skip_end(scan)):
                     break
         if self._gaps and self._paging.cursor > scan.cursor:
             has_row = scan.cursor + 1 in scan.groups
             if self._gaps.note_passed(self._counter, scan.cursor, has_row=has_row):
                 self._table.commands.delays.note_gaps(self.id, have_rows_appeared=has_row)
-        self._has_hint, self._gap_due_at = False, math.inf
-        # The numbers beyond a full page are missing only because they were not read.
-        gap = scan.gap
-        if gap and gap.first == self._paging.cursor + 1 and self._gaps and self._answer:
-            self._gap_due_at = self._gaps.note(self._counter, gap, self._answer)
+        self._has_hint = False
+        self._note_gap(scan, skip)
         return page
 
-    async def _scan(self, *, is_waiting: bool) -> Scan:
+    async def _ask_for_purge(self, scan: Scan) -> None:
+        """A purge between the raise and the read would otherwise go unseen."""
+        if not self._marks or not self._answer:
+            return
+        is_next_recent = any(it.first <= self._paging.cursor + 1 for it in self._answer.named_now())
+        if self._paging.may_pass_purge(scan, is_next_recent=is_next_recent):
+            purged = await self._on_runtime(partial(self._marks.purged_of, self._key, self.wait))
+            self._purged = max(self._purged, purged)
+
+    def _require_no_missed_purge(self) -> None:
+        if self._paging.has_missed_purge(self._purged, self._safe):
+            raise restart_error(
+                f"the rows of {self.id!a} were purged up to number {self._purged}, "
+                f"but the cursor is {self._paging.cursor}"
+            )
+
+    def _skip_end(self, scan: Scan) -> int:
+        return skip_end_ms(gap, self._answer) if self._answer and (gap := scan.gap) else 0
+
+    def _note_gap(self, scan: Scan, skip: Skip | None) -> None:
+        """Sets the time of the next read for a missing row.
+
+        A read that has skipped rows has seen only the newest gaps.
+        """
+        due_at = time.monotonic() + skip.until_ms / 1000 - time.time() if skip else math.inf
+        gap, first = scan.gap, self._paging.cursor + 1
+        # The numbers beyond a full page are missing only because they were not read.
+        if gap and (skip or gap.first == first) and self._gaps and self._answer:
+            gap = gap._replace(first=first)
+            due_at = min(due_at, self._gaps.note(self._counter, gap, self._answer))
+        self._gap_due_at = due_at
+
+    async def _scan(self, skip: Skip | None, *, is_waiting: bool) -> Scan:
         paging = self._paging
         scan = Scan(
-            cursor=paging.cursor,
+            cursor=skip.up_to if skip else paging.cursor,
             limit=paging.limit,
             safe=self._safe,
             recent=self._recent(),

@@ -16,6 +16,8 @@ PAUSE_FACTOR = 8
 """A feed reads again for a missing row after this multiple of the time that it has been missing."""
 PAUSE_MIN_S = 0.1
 PAUSE_MAX_S = 4
+SKIP_SHARE = 1 / 4
+"""The rows behind a gap are read again after this share of the time in which they were written."""
 COUNTERS_MAX = 100_000
 """Above this many counters with gaps, the least recently read one starts its waits anew."""
 WAITING_MAX = 128
@@ -48,6 +50,17 @@ def gap_in(seqs: Container[int], cursor: int, safe: int, recent: list[RecentRang
                 last -= 1
             gaps.append(Gap(first, last, ends_at))
     return Gap(gaps[0].first, gaps[-1].last, max(it.ends_at for it in gaps)) if gaps else None
+
+
+def skip_end_ms(gap: Gap, answer: Answer) -> int:
+    """Returns the wall time until which reads may skip the rows behind a gap, or 0.
+
+    A feed thus reads each of those rows about five times, at any rate of writes.
+    """
+    behind = [it.ends_at for it in answer.recent or () if it.last >= gap.first]
+    span_s = behind[-1] - behind[0] if behind else 0
+    skip_s = min(SKIP_SHARE * span_s, PAUSE_MAX_S, gap.ends_at - time.monotonic())
+    return int((time.time() + skip_s) * 1000) if skip_s >= PAUSE_MIN_S else 0
 
 
 @dataclass
@@ -90,7 +103,7 @@ class Gaps:
     def recent_of(self, counter: Counter, answer: Answer) -> list[RecentRange]:
         """Returns the numbers that are recent now, in order."""
         now = time.monotonic()
-        named = [it for it in answer.recent or () if it.ends_at > now]
+        named = answer.named_now()
         oldest = 1
         if answer.recent is not None and counter in self._counters:
             with self._lock:

@@ -80,7 +80,8 @@ class GroupedFollow(Push):
             return self._group.request
         position = parse_position(self._resume)
         identity = self.runtime, type(self.id), self._key, self._counter
-        place = None if position.early else (*identity, position.cursor)
+        purged = position.purged if position.resume else None
+        place = None if position.early else (*identity, position.cursor, purged)
         if group := self._open_groups.get(place):
             self.leave_group()
         else:

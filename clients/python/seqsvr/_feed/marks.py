@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from .._delay_log import DelayLog
 from .._transport.io import Work
 from .._waiting import Latch
-from .raises import Raises
+from .raises import Marked, Raises
 from .runtime import Runtime, Wait
 
 RETRY_EVERY_S = 0.1
@@ -82,12 +82,12 @@ class Marks:
 
     async def raise_to(
         self, id: object, key: str, up_to: int, wait: Wait
-    ) -> tuple[int, Latch[None]]:
-        """Returns how far a cursor may go, and a latch that tells when to ask again.
+    ) -> tuple[Marked, Latch[None]]:
+        """Returns a mark of at most `up_to`, and a latch that tells when to ask again.
 
         `up_to` must be a stable number, NEVER a device's cursor.
         """
-        mark = await self._raises.run(key, up_to, wait)
+        mark, purged = await self._raises.run(key, up_to, wait)
         if mark < up_to and key not in self._busy:
             if not self._busy:
                 self._runtime.spawn(self._retry_while_busy())
@@ -95,12 +95,16 @@ class Marks:
         if busy := self._busy.get(key):
             busy.observe(mark)
         if not busy or busy.mark >= up_to:
-            return up_to, self._never
+            return Marked(up_to, purged), self._never
         if busy.mark >= busy.up_to:
             busy.held_since = time.monotonic()
         busy.up_to = max(busy.up_to, up_to)
         self._note_wanted(busy, time.monotonic())
-        return busy.mark, busy.changed
+        return Marked(busy.mark, purged), busy.changed
+
+    async def purged_of(self, key: str, wait: Wait) -> int:
+        """Returns the highest purged number, from a call that begins after this one."""
+        return (await self._raises.run(key, 0, wait)).purged
 
     def _note_wanted(self, busy: _Busy, now: float) -> None:
         busy.wanted_at = now
@@ -135,7 +139,7 @@ class Marks:
 
     async def _retry(self, busy: _Busy) -> None:
         try:
-            busy.observe(await self._raises.run(busy.key, busy.up_to, self._runtime.wait))
+            busy.observe((await self._raises.run(busy.key, busy.up_to, self._runtime.wait)).mark)
         except Exception as error:
             # The retries end until a device, which has its own backoff, gets an answer again.
             busy.up_to = busy.mark
@@ -148,7 +152,7 @@ class Marks:
         busy.due_at = busy.rests_until = math.inf
         wait, wait_ms = self._runtime.wait, round(busy.wait_s * 1000)
         try:
-            mark = await self._waiting_raises.run(busy.key, busy.up_to, wait, wait_ms=wait_ms)
+            mark, _ = await self._waiting_raises.run(busy.key, busy.up_to, wait, wait_ms=wait_ms)
             busy.observe(mark)
         except Exception as error:
             await self._report(self._runtime, error, busy.id)

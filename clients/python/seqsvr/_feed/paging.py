@@ -1,9 +1,11 @@
 """Turns the results of one device's reads into pages."""
 
+import time
 from typing import Any, cast
 
 from .._errors import ArgumentError
-from .position import SENT_ROWS_MAX, Position, resume_of
+from .gaps import PAUSE_MAX_S
+from .position import SENT_ROWS_MAX, Position, Skip, resume_of
 from .scan import Row, Scan
 from .sent_rows import SentRows
 
@@ -24,15 +26,14 @@ class Page(dict[str, Any]):
 
     @property
     def cursor(self) -> str:
-        """The device has all rows up to this number. A decimal string, which calls accept too."""
+        """The device has all rows up to this number. A decimal string. Pass `resume` instead."""
         return cast(str, self["cursor"])
 
     @property
     def resume(self) -> str:
-        """What to save together with the rows, and pass to the next call.
+        """What to save together with the rows, and pass to the next call for the same id.
 
-        It holds the cursor and the device's early rows, so that a poll does not repeat them. It is
-        opaque, and safe in a URL.
+        It names the cursor and the device's early rows. It is opaque, and safe in a URL.
         """
         return cast(str, self["resume"])
 
@@ -46,6 +47,10 @@ class Paging:
     def __init__(self, position: Position, *, page_size: int, early: bool) -> None:
         self.cursor = position.cursor
         self.has_rest = False  # The last page has left out rows that the device may receive now.
+        self._is_new = position.resume is None  # It has brought no resume, and received nothing.
+        self._checksum = position.checksum
+        self._purged_at_start = position.purged
+        self._skip = position.skip
         self._page_size = page_size
         self._early = early
         self._sent = SentRows(position.early)  # The device's rows above the cursor.
@@ -63,17 +68,49 @@ class Paging:
         """Whether the device may receive a further row above the stable number."""
         return self._accepts(is_stable=False)
 
+    @property
+    def skip(self) -> Skip | None:
+        """What a read may skip now. Another process with a wrong clock may have set it."""
+        if not (skip := self._skip) or skip.up_to <= self.cursor:
+            return None
+        return skip if 0 < skip.until_ms / 1000 - time.time() <= PAUSE_MAX_S else None
+
     def finds_nothing_new(self, scan: Scan) -> bool:
         """Tells whether a scan has only rows that the device has, and cannot move its cursor."""
-        return scan.passed == self.cursor and all(seq in self._sent for seq in scan.groups)
+        return self._passed_by(scan) == self.cursor and all(it in self._sent for it in scan.groups)
+
+    def may_pass_purge(self, scan: Scan, *, is_next_recent: bool) -> bool:
+        """Tells whether a scan may move the cursor past a purged row.
+
+        Recent numbers that all have rows hide none.
+        """
+        passed = self._passed_by(scan)
+        if self._is_new or passed <= self.cursor:
+            return False
+        return not is_next_recent or sum(it <= passed for it in scan.groups) < passed - self.cursor
+
+    def has_missed_purge(self, purged: int, safe: int) -> bool:
+        """Takes the highest purged number. Tells whether the device may have missed a tombstone.
+
+        A number above `safe` is judged later, because a writer can still add a tombstone below it.
+        No cursor passes it meanwhile.
+        """
+        if self._is_new:
+            self._purged_at_start = min(purged, safe)
+        return max(self.cursor, self._purged_at_start) < purged <= safe
 
     def page_of(self, rows: list[Row], *, more: bool) -> Page:
-        resume = resume_of(self.cursor, self._sent.ranges)
+        suffix = self._checksum, self._purged_at_start, self._skip
+        resume = resume_of(Position(self.cursor, self._sent.ranges, *suffix))
         return Page(rows=rows, cursor=str(self.cursor), resume=resume, more=more)
 
-    def cut(self, scan: Scan) -> Page | None:
-        """Makes a page from a complete scan. Returns None if that needs a higher limit."""
-        passed, safe = scan.passed, scan.safe
+    def cut(self, scan: Scan, skip_until_ms: int) -> Page | None:
+        """Makes a page from a complete scan. Returns None if that needs a higher limit.
+
+        Until `skip_until_ms`, reads may leave out what the device has behind the gap.
+        """
+        passed, safe = self._passed_by(scan), scan.safe
+        highest_before = self._sent.ranges[-1][1] if self._sent.ranges else 0
         # A resume says which numbers the device has, but not how many rows share them.
         for seq, found in scan.groups.items():
             if len(found) > 1 and seq in self._sent:
@@ -91,7 +128,17 @@ class Paging:
         self._room = self._page_size + 1
         more = is_cut_short or (left_out > 0 and self._early)
         self.has_rest = more and (self.cursor > after or (accepts_rest and bool(rows)))
+        self._is_new = self._is_new and self.cursor == after and not rows
+        if rows or scan.cursor == after:
+            # A number that these rows have overtaken is read once more. Its row may be a bit late.
+            up_to = min(self._sent.end_of_range(highest_before), safe, (left_out or safe + 1) - 1)
+            is_skipping = skip_until_ms and up_to > self.cursor
+            self._skip = Skip(up_to, skip_until_ms) if is_skipping else None
         return self.page_of(rows, more=more)
+
+    def _passed_by(self, scan: Scan) -> int:
+        """A scan that has skipped rows never moves the cursor."""
+        return scan.passed if scan.cursor == self.cursor else self.cursor
 
     def _take_rows(self, scan: Scan, passed: int) -> tuple[list[Row], int]:
         """Returns the rows of the page, and the first number that it leaves out, or 0."""

@@ -11,6 +11,7 @@ from .paging import Page
 
 BACKOFF_MIN_S = 0.2
 BACKOFF_MAX_S = 5
+FINAL_CODES = "INVALID_ARGUMENT", "OUT_OF_RANGE", "PROTOCOL"
 
 
 class Push(DeviceReader):
@@ -65,7 +66,7 @@ class Push(DeviceReader):
 
     async def fail(self, error: Exception) -> None:
         """Begins a backoff, or ends the follow if a retry cannot help."""
-        if isinstance(error, SeqError) and error.code in ("INVALID_ARGUMENT", "PROTOCOL"):
+        if isinstance(error, SeqError) and error.code in FINAL_CODES:
             self.end(error)
         if self._is_running():
             self._retry_at = time.monotonic() + self._backoff_s * random.uniform(0.5, 1)

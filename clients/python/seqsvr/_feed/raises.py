@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from itertools import islice
+from typing import NamedTuple
 
 from .._errors import ArgumentError, ClosedError, DeadlineError, TryAgainError
 from .._waiting import Latch
@@ -15,7 +16,15 @@ from .runtime import Outcome, Runtime, Wait, result_of, timeout_text
 BATCH_MAX = 100
 """Each counter of a call takes an entry in PostgreSQL's lock table."""
 BATCHES_AT_ONCE_MAX = 2
-_MARKS = re.compile("[0-9]+(,[0-9]+)*")
+_MARKS = re.compile("-?[0-9]+(,-?[0-9]+)*")
+
+
+class Marked(NamedTuple):
+    """What the database says about a counter."""
+
+    mark: int
+    purged: int = 0
+    """The highest number of a row that was purged."""
 
 
 @dataclass
@@ -26,12 +35,14 @@ class Raise:
     up_to: int = 0
     wait_ms: int = 0
     has_started: bool = False
-    outcome: Outcome[int] = field(default_factory=Outcome)
+    outcome: Outcome[Marked] = field(default_factory=Outcome)
 
     @property
-    def entry(self) -> str:
-        wait = f",{self.wait_ms}" if self.wait_ms else ""
-        return f'[{self.key},"{self.up_to}"{wait}]'
+    def entries(self) -> list[str]:
+        """An entry with 0 asks for the purged number, which is negated so that lower is safer."""
+        if self.wait_ms:
+            return [f'[{self.key},"{self.up_to}",{self.wait_ms}]']
+        return [f'[{self.key},"{self.up_to}"]', f'[{self.key},"0"]']
 
 
 class Raises:
@@ -53,8 +64,8 @@ class Raises:
     def is_closed(self) -> bool:
         return self._closed.is_set or self._runtime.is_closed
 
-    async def run(self, key: str, up_to: int, wait: Wait, *, wait_ms: int = 0) -> int:
-        """Returns the counter's mark. A raise with `wait_ms` must be the only one in its queue."""
+    async def run(self, key: str, up_to: int, wait: Wait, *, wait_ms: int = 0) -> Marked:
+        """A raise with `wait_ms` must be the only one in its queue."""
         if len(self._queued) >= REQUESTS_MAX:
             raise TryAgainError(f"{REQUESTS_MAX} requests already wait for raise_marks")
         self._abandoned.check_room(key)
@@ -70,8 +81,9 @@ class Raises:
             await wait(own.outcome, math.inf)  # Its batch has a deadline.
         return own.outcome.result()
 
-    async def _call(self, batch: list[Raise], end: float) -> list[int]:
-        runtime, text = self._runtime, f"[{','.join(it.entry for it in batch)}]"
+    async def _call(self, batch: list[Raise], end: float) -> list[Marked]:
+        entries = [entry for it in batch for entry in it.entries]
+        runtime, text = self._runtime, f"[{','.join(entries)}]"
         if self.is_closed:
             raise ClosedError(f"the {'feed' if self._closed.is_set else 'client'} is closed")
 
@@ -86,10 +98,11 @@ class Raises:
                 self._abandoned.calls[future] = {it.key for it in batch}
                 future.add_done_callback(self._abandoned.calls.pop)
         marks = answer.split(",") if isinstance(answer, str) and _MARKS.fullmatch(answer) else []
-        if len(marks) != len(batch):
+        if len(marks) != len(entries):
             rule = "raise_marks must return the text in the procedure's column marks"
             raise ArgumentError(f"{rule}, got {answer!r:.80}")
-        return [int(mark) for mark in marks]
+        numbers = map(int, marks)
+        return [Marked(next(numbers), 0 if it.wait_ms else -next(numbers)) for it in batch]
 
     async def _work(self) -> None:
         """A batch gives up its slot and its keys at its timeout, because its reply may be lost."""

@@ -23,6 +23,7 @@ class Scan:
     """
 
     cursor: int
+    """The scan begins above this number, which is the device's cursor unless it skips rows."""
     limit: int
     safe: int
     """How far the cursor may go. It must be known BEFORE the first read begins."""

@@ -18,8 +18,12 @@ class SentRows:
             self._insert(first, last)
 
     def __contains__(self, seq: int) -> bool:
+        return self.end_of_range(seq) >= seq
+
+    def end_of_range(self, seq: int) -> int:
+        """Returns the end of the last range that begins at or below the number, or 0."""
         at = bisect(self.ranges, seq, key=itemgetter(0))
-        return at > 0 and self.ranges[at - 1][1] >= seq
+        return self.ranges[at - 1][1] if at else 0
 
     def add(self, seq: int, row_count: int) -> None:
         """Notes that the device has at least this many rows with the number."""

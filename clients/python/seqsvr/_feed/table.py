@@ -21,7 +21,7 @@ from .gaps import Gaps
 from .marks import Marks
 from .owners import Owners
 from .paging import ROWS_PER_NUMBER_MAX
-from .position import Cursor, Position, parse_position
+from .position import Cursor, Position, checksum_of, parse_device_position
 from .raises import Raises
 from .runtime import Outcome, Runtime, result_of
 from .scan import Groups, Row
@@ -87,12 +87,12 @@ class Table:
     def parse(self, id: Id, cursor: Cursor) -> tuple[str, Counter, Position]:
         """Returns the id as JSON, its counter and the position. Raises for a bad id or cursor."""
         with checking("id"):
-            key = encode_id(id)
+            key, data = encode_id(id)
         counter = self._counter_of(id)
         with checking("id"):
             self.commands.check_spelling(counter)
         with checking("cursor"):
-            return key, counter, parse_position(cursor)
+            return key, counter, parse_device_position(cursor, checksum_of(data), early=self.early)
 
     def _counter_of(self, id: Id) -> Counter:
         given: Any = self.counter(id) if self.counter else id
@@ -147,11 +147,11 @@ def copy_id(id: Id) -> Id:
     return bytearray(id) if isinstance(id, bytearray) else id
 
 
-def encode_id(id: Id) -> str:
-    """Returns an id as the JSON that the mark's procedure reads."""
+def encode_id(id: Id) -> tuple[str, bytes]:
+    """Returns an id as the JSON that the mark's procedure reads, and as bytes."""
     if isinstance(id, bytes | bytearray | memoryview):
-        return f'{{"hex":"{id.hex()}"}}'
+        return f'{{"hex":"{id.hex()}"}}', bytes(id)
     value = str(id) if isinstance(id, UUID) else plain(id)
     if type(value) not in (str, int):
         raise ArgumentError(f"an id must be a str, an int, bytes or a UUID, got {id!r:.80}")
-    return _JSON.encode(str(value))
+    return _JSON.encode(str(value)), str(value).encode(errors="replace")

@@ -114,6 +114,13 @@ func (it call) run(ctx context.Context, own feed, verb string, args []string) er
 			return nil
 		})
 	}
+	if verb == "present" {
+		resume, err := own.Present(ctx, args[1])
+		if err == nil {
+			fmt.Println(it.id, "result", resume)
+		}
+		return err
+	}
 	sync := func(ctx context.Context, _ any) error {
 		if verb == "syncMany" {
 			return it.syncMany(ctx, own, strings.Split(args[1], ",")[1:], strings.Split(args[2], ",")[1:])

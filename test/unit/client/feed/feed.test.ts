@@ -4,7 +4,7 @@ import { expect } from 'chai';
 import type { FeedId, FeedOptions } from '../../../../src/client/client.ts';
 import { BATCH_EVERY_MS, BATCH_MAX } from '../../../../src/client/feed/callback-queue.ts';
 import { PAUSE_MAX_MS, UNWANTED_MAX_MS, WAIT_MAX_MS } from '../../../../src/client/feed/marks.ts';
-import { runRandomTraffic } from '../../../harness/feed/random-traffic.ts';
+import { POSITION_RULES, runRandomTraffic } from '../../../harness/feed/random-traffic.ts';
 import { FEED_SCENARIOS } from '../../../harness/feed/scenarios.ts';
 import {
   Copy,
@@ -24,6 +24,8 @@ import { seedCountOf } from '../../../harness/seeds.ts';
 const SEED_COUNT = Number(process.env['SEQSVR_FEED_SEEDS'] ?? seedCountOf(64));
 /** The seeds take 18 s of CPU time, and share the processor with other jobs. */
 const SEEDS_LIMIT_MS = 180_000;
+/** Every twelfth seed from 4 on has the mark, early rows, and devices that start at the present. */
+const CONTROL_SEEDS_END = 400;
 
 describe('client/feed', () => {
   let owner: VirtualOwner;
@@ -156,10 +158,10 @@ describe('client/feed', () => {
     expect((await runProgram([process.execPath, '-e', program, join(projectRoot, 'src')])).trim()).to.equal('nobody');
   });
 
-  scenario('accepts integers as cursors, and no cursor from a new device', async ({ a, write }) => {
+  scenario('accepts integers as cursors without early rows, and no cursor from a new device', async ({ a, write }) => {
     await write(a);
     const afters: bigint[] = [];
-    const feed = feedOf({ read: (_id, after) => (afters.push(after), []) });
+    const feed = feedOf({ early: false, read: (_id, after) => (afters.push(after), []) });
     for (const cursor of [undefined, null, 1, 1n]) expect((await feed.sync(a, cursor)).cursor).to.equal('1');
     expect(afters).to.deep.equal([0n, 0n, 1n]);
   });
@@ -188,9 +190,15 @@ describe('client/feed', () => {
   scenario('passes integers and bytes to the procedure', async ({ a, write }) => {
     await write(a);
     const batches: string[] = [];
-    const feed = feedOf({ read, counter: () => owner.counterOf(a), raiseMarks: (batch) => (batches.push(batch), '1') });
+    const feed = feedOf({
+      read,
+      counter: () => owner.counterOf(a),
+      raiseMarks: (batch) => (batches.push(batch), '1,0'),
+    });
     for (const id of [-7, 2n ** 64n - 1n, Buffer.from([0, 255])]) await feed.sync(id);
-    expect(batches).to.deep.equal(['[["-7","1"]]', '[["18446744073709551615","1"]]', '[[{"hex":"00ff"},"1"]]']);
+    expect(batches).to.deep.equal(
+      ['"-7"', '"18446744073709551615"', '{"hex":"00ff"}'].map((id) => `[[${id},"1"],[${id},"0"]]`),
+    );
   });
 
   scenario('batches reads under load, and delays no lone one', async ({ a, nowMs }) => {
@@ -283,6 +291,17 @@ describe('client/feed', () => {
     expect(await outcomeOf(runRandomTraffic(scene, 1, { trustSettles: true }))).to.include('a copy differs');
   });
 
+  for (const without of POSITION_RULES)
+    it(`ends random traffic with a wrong copy without the rule about ${without}`, async function () {
+      this.timeout(SEEDS_LIMIT_MS);
+      for (let seed = 4; seed < CONTROL_SEEDS_END; seed += 12) {
+        owner = new VirtualOwner();
+        const outcome = await outcomeOf(owner.run(runRandomTraffic(owner.newScene(), seed, { without })));
+        if (outcome !== 'ok') return void expect(outcome).to.include('a copy differs');
+      }
+      expect.fail('every copy was equal to the table');
+    });
+
   scenario('blocks writers for under a third of the time with eight feeds and a stuck writer', async (scene) => {
     const { a, table, pause, nowMs } = scene;
     await scene.write(a, 'row').then(() => scene.begin(a));
@@ -316,25 +335,6 @@ describe('client/feed', () => {
       '2',
       '3',
     ]);
-  });
-
-  scenario("resets only the devices that lack a purged tombstone, by the manual's rule", async ({ a, write }) => {
-    let [rows, purged] = [[1, 2, 3, 4].map((seq) => ({ seq })), 5n];
-    for (let seq = 1; seq <= purged; seq++) await write(a);
-    const feed = feedOf({
-      pageSize: 1,
-      read: (_id, after, limit) => rows.filter(({ seq }) => seq > after).slice(0, limit),
-    });
-    const newDevice = () => ({ start: purged, cursor: 0n, rows: [] as unknown[] });
-    let [device, resetCount] = [newDevice(), 0];
-    for (let pageCount = 0; pageCount < 6; pageCount++) {
-      // The device already has the row that is deleted and purged here.
-      if (pageCount === 2) [rows, purged] = [rows.slice(1), BigInt(await write(a))];
-      const page = await feed.sync(a, device.cursor);
-      if (purged > device.start && purged > device.cursor) [device, resetCount] = [newDevice(), resetCount + 1];
-      else device = { ...device, cursor: BigInt(page.cursor), rows: [...device.rows, ...page.rows] };
-    }
-    expect([device.rows, device.cursor, resetCount]).to.deep.equal([rows, 6n, 1]);
   });
 
   scenario('stops raising for a stuck writer once no device wants its counter', async (scene) => {

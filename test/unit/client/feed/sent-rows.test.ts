@@ -7,7 +7,8 @@ describe('the early rows of a device', () => {
   it('take one range for a resume that names 10,000 numbers', () => {
     const sent = new SentRows(parsePosition('r0.0-5000.0-5000').early);
     expect(sent.ranges).to.deep.equal([{ first: 1n, last: 10_000n }]);
-    expect([sent.countAbove(0n), resumeOf(0n, sent.ranges)]).to.deep.equal([10_000, 'r0.0-10000']);
+    const resume = resumeOf({ cursor: 0n, early: sent.ranges, checksum: '0123abcd', purged: 0n });
+    expect([sent.countAbove(0n), resume]).to.deep.equal([10_000, 'r0.0-10000~0123abcd']);
   });
 
   it('behave like a map from numbers to counts, under random changes', () => {

@@ -117,6 +117,7 @@ final class BatchPoll<Id, Row> {
     for (var entry : group) {
       try {
         var poll = new Poll<Id, Row>(feed, entry.getKey(), entry.getValue(), 0, waiter);
+        poll.requireOwnResume();
         questions.add(new Question(canonical(poll.counter), poll.paging.cursor));
         polls.add(poll);
       } catch (RuntimeException error) {

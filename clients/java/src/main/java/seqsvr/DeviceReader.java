@@ -8,6 +8,7 @@ import java.util.function.Supplier;
 import java.util.function.UnaryOperator;
 import seqsvr.CallbackQueue.SharingKey;
 import seqsvr.Gaps.Gap;
+import seqsvr.Position.Skip;
 import seqsvr.Stability.Recent;
 
 /**
@@ -26,6 +27,9 @@ abstract class DeviceReader<Id, Row> {
 
   /** The id as JSON. */
   final String key;
+
+  /** Names the id in a resume. */
+  private final String checksum;
 
   final Counter counter;
   final boolean isShared;
@@ -59,10 +63,13 @@ abstract class DeviceReader<Id, Row> {
   boolean isChecked;
 
   /** The stable number, or the device's first cursor while that is higher. */
-  private long upTo;
+  long upTo;
+
+  /** The highest purged number that the mark has reported. */
+  private long purged;
 
   /** The answer with the highest number. It is null only while upTo is the first cursor. */
-  private Stability heard;
+  Stability heard;
 
   /** When to read again for a row that is missing at a recent number, or null. */
   private Deadline gapDue;
@@ -80,14 +87,26 @@ abstract class DeviceReader<Id, Row> {
     this.waiter = waiter;
     this.feed = feed;
     this.id = feed.isShared ? copyOf(id) : id;
-    position = Position.parse(cursor);
-    paging = feed.pagingFrom(position);
+    position = Position.parse(cursor, feed.isEarly);
     key = Feed.toJson(id);
+    checksum = Position.checksumOf(id);
+    paging = newPaging();
     counter = feed.counterOf(id);
     runtime = feed.runtime();
     isShared = feed.isShared && !Spring.isInTestTransaction();
     upTo = paging.cursor;
     safe = paging.cursor;
+  }
+
+  final Paging<Row> newPaging() {
+    return new Paging<>(position, checksum, feed.pageSize, feed.isEarly);
+  }
+
+  /** This is a step of its own, so that a follow reports it like any reason to start again. */
+  final void requireOwnResume() {
+    if (position.checksum() != null && !position.checksum().equals(checksum))
+      throw Position.restartError(
+          "the resume %.40s belongs to another id".formatted(position.resume()));
   }
 
   /**
@@ -122,7 +141,7 @@ abstract class DeviceReader<Id, Row> {
     return runtime.gaps.recentAt(counter, heard, nowMs());
   }
 
-  private long nowMs() {
+  final long nowMs() {
     return feed.client.clock.now().monotonicMs();
   }
 
@@ -193,7 +212,9 @@ abstract class DeviceReader<Id, Row> {
   /** Learns how far the cursor may go. */
   final void awaitRaise(Raises.Raise raise) throws InterruptedException {
     if (raise == null) return;
-    long mark = raise.await();
+    Raises.Marked answer = raise.await();
+    long mark = answer.mark();
+    purged = Math.max(purged, answer.purged());
     safe = Math.max(safe, runtime.marks.note(this, raise.upTo(), mark));
     catchUp();
     // Another device may have joined the raise with newer news. Both then reach the same cursor.
@@ -204,20 +225,47 @@ abstract class DeviceReader<Id, Row> {
   final Feed.Page<Row> read(boolean isWaiting) throws InterruptedException {
     long cursor = paging.cursor;
     while (true) {
-      Scan<Row> scan = scan(isWaiting);
+      Skip skip = paging.skipAt(wallMs());
+      Scan<Row> scan = scan(skip == null ? cursor : skip.upTo(), isWaiting);
       if (!scan.groups.isEmpty()) requireAllocated(scan.after);
-      Feed.Page<Row> page = paging.cut(scan);
+      askForPurge(scan);
+      requireNoMissedPurge();
+      Feed.Page<Row> page = paging.cut(scan, skip == null ? skipEndMs(scan.gap()) : skip.untilMs());
       if (page == null) continue;
       if (paging.cursor > cursor) notePassed(cursor, scan.groups.containsKey(cursor + 1));
-      noteGap(scan.gap());
+      noteGap(scan.gap(), skip);
       return page;
     }
   }
 
-  private Scan<Row> scan(boolean isWaiting) throws InterruptedException {
+  /** A purge between the raise and the read would otherwise go unseen. */
+  private void askForPurge(Scan<Row> scan) throws InterruptedException {
+    if (runtime.marks == null || heard == null) return;
+    var named = heard.recentAt(nowMs());
+    if (paging.mayPassPurge(
+        scan, !named.isEmpty() && named.getFirst().first() - 1 <= paging.cursor))
+      purged = Math.max(purged, runtime.marks.raises.add(key, 0, waiter).await().purged());
+  }
+
+  final void requireNoMissedPurge() {
+    if (paging.hasMissedPurge(purged, safe))
+      throw Position.restartError(
+          "the rows of %s were purged up to number %d, but the cursor is %d"
+              .formatted(Texts.printable(key), purged, paging.cursor));
+  }
+
+  private long skipEndMs(Gap gap) {
+    return gap == null ? 0 : Gaps.skipEndMs(gap, heard, wallMs());
+  }
+
+  private long wallMs() {
+    return feed.client.clock.now().wallMs();
+  }
+
+  private Scan<Row> scan(long after, boolean isWaiting) throws InterruptedException {
     catchUp();
     hasHint = false;
-    var scan = new Scan<>(paging, safe, recent(), latest);
+    var scan = new Scan<Row>(after, paging.limit(), safe, recent(), latest);
     while (!scan.add(readRows(scan.after, scan.limit)))
       if (isWaiting && maySkipRest(scan)) return scan;
     nextFullScan = Deadline.inMs(FULL_SCAN_EVERY_MS);
@@ -245,10 +293,14 @@ abstract class DeviceReader<Id, Row> {
       feed.client.delays.noteGaps(key, hasRow);
   }
 
-  private void noteGap(Gap gap) {
+  /** A read that has skipped rows has seen only the newest gaps. */
+  private void noteGap(Gap gap, Skip skip) {
+    gapDue = skip == null ? null : Deadline.inMs(skip.untilMs() - wallMs());
     // The numbers beyond a full page are missing only because they were not read.
-    boolean isStopped = gap != null && gap.first() == paging.cursor + 1;
-    gapDue = isStopped ? Deadline.inMs(runtime.gaps.note(counter, gap, heard, nowMs())) : null;
+    if (gap == null || (skip == null && gap.first() != paging.cursor + 1)) return;
+    var all = new Gap(paging.cursor + 1, gap.last(), gap.leftMs());
+    long pauseMs = runtime.gaps.note(counter, all, heard, nowMs());
+    gapDue = Deadline.earlier(gapDue, Deadline.inMs(pauseMs));
   }
 
   private Scan.Result<Row> readRows(long after, int limit) throws InterruptedException {

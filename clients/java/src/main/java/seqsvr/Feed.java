@@ -22,10 +22,11 @@ import java.util.function.UnaryOperator;
  * and then share it, because it limits the queries of all its devices.
  *
  * <p>An id is a value of the counter column: a String, Integer, Long, BigInteger, UUID or byte[]. A
- * cursor is the resume of the device's last page, or its cursor as a decimal String or an integer.
- * A new device has 0 or null.
+ * cursor is the resume of the device's last page. A new device has 0 or null. A feed without early
+ * rows also takes any other number. For the others, see {@link #resumeAt}.
  *
- * <p>A cursor above its counter gives {@link Follower.CursorAheadException}.
+ * <p>{@link Follower.CursorAheadException} says that the device must discard its rows and start
+ * again: its cursor is above the counter, belongs to another id, or is behind a purge.
  * IllegalArgumentException reports an invalid id, cursor or setting, a callback's result that
  * breaks its rules, a read beside a session of Spring, or over 10,000 rows with one number. A row
  * above its counter fails the read with UNAVAILABLE, which {@link #follow} retries. {@link
@@ -47,8 +48,8 @@ public final class Feed<Id, Row> implements AutoCloseable {
    * @param rows ordered by number. Those above the cursor are early, and come again when it passes
    *     them.
    * @param cursor the device has all rows up to this decimal number
-   * @param resume what to pass to the next call: the cursor, and the early rows that the device
-   *     has, so that a poll does not repeat them. It is opaque, and safe in a URL.
+   * @param resume what to pass to the next call for the same id. It names the cursor, and the early
+   *     rows that the device has. It is opaque, and safe in a URL.
    * @param more whether rows were left out, so that the device should ask again immediately
    */
   public record Page<Row>(List<Row> rows, String cursor, String resume, boolean more) {
@@ -93,6 +94,7 @@ public final class Feed<Id, Row> implements AutoCloseable {
   final SeqClient client;
   boolean isShared;
   boolean trustsSettles;
+  boolean isEarly = true;
   int pageSize = 500;
   long timeoutMs = 10_000;
   private final Read<Id, Row> read;
@@ -100,7 +102,6 @@ public final class Feed<Id, Row> implements AutoCloseable {
   private final FeedChecks checks = new FeedChecks();
   private RaiseMarks raiseMarks;
   private Function<Id, Counter> counter = Feed::keyOf;
-  private boolean isEarly = true;
   private int concurrency = 8;
   private UnaryOperator<Runnable> context = NO_CONTEXT;
   private BiConsumer<Id, Throwable> onError = this::warn;
@@ -114,13 +115,24 @@ public final class Feed<Id, Row> implements AutoCloseable {
   }
 
   /**
-   * Returns the decimal cursor in the resume of a page. It also accepts the other cursors that a
-   * feed does.
+   * Returns the decimal cursor in the resume of a page. It also accepts a number.
    *
    * @throws IllegalArgumentException for any other value
    */
   public static String positionOf(Object resume) {
     return Long.toString(Position.parse(resume).cursor());
+  }
+
+  /**
+   * Turns a number into a resume, and returns a resume unchanged. You vouch that the device has ALL
+   * rows of its id up to that number, as it does for the cursor of a page. The highest number of
+   * its rows does not prove that.
+   *
+   * @throws IllegalArgumentException for any other value
+   */
+  public static String resumeAt(Object cursor) {
+    Position position = Position.parse(cursor);
+    return position.resume() == null ? "r" + position.cursor() + "~v" : position.resume();
   }
 
   /** Adds the mark. Callers share the call, so it runs on a thread of the feed. */
@@ -263,6 +275,17 @@ public final class Feed<Id, Row> implements AutoCloseable {
   }
 
   /**
+   * Returns the resume of a device that skips the history. Load the rows that it should show AFTER
+   * this call. Its first page can repeat the rows of the last seconds. After a crash of seqsvr,
+   * this takes the readers' wait. It fails like {@link #sync(Object, Object)}, and with TIMEOUT if
+   * a writer holds the mark for a minute.
+   */
+  public String present(Id id) throws InterruptedException {
+    checkCaller();
+    return new Present<>(this, id).run();
+  }
+
+  /**
    * Delivers a page whenever a connected device has new rows or a new cursor, and outlasts outages
    * of the database. {@code onEnd} gets the error that ends it: one of {@code deliver}, one that
    * this class names, one of {@link Follower#add}, or CLOSED if the feed or its client is closed.
@@ -289,10 +312,6 @@ public final class Feed<Id, Row> implements AutoCloseable {
     if (runtime != null) return runtime;
     runtime = new FeedRuntime<>(client, raiseMarks, concurrency, timeoutMs, isShared);
     return runtime;
-  }
-
-  Paging<Row> pagingFrom(Position position) {
-    return new Paging<>(position, pageSize, isEarly);
   }
 
   Counter counterOf(Id id) {

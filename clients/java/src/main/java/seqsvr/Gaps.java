@@ -17,7 +17,10 @@ final class Gaps {
   private static final int PAUSE_FACTOR = 8;
 
   private static final long PAUSE_MIN_MS = 100;
-  private static final long PAUSE_MAX_MS = 4_000;
+  static final long PAUSE_MAX_MS = 4_000;
+
+  /** The rows behind a gap are read again after this share of the time of their writing. */
+  private static final double SKIP_SHARE = 0.25;
 
   /** Above this many counters with gaps, the least recently read one starts its waits anew. */
   static final int COUNTERS_MAX = 100_000;
@@ -56,6 +59,17 @@ final class Gaps {
 
   /** Least recently read first. */
   private final SequencedMap<Counter, CounterGaps> counters = new LinkedHashMap<>();
+
+  /**
+   * Returns the wall time until which reads may skip the rows behind a gap, or 0 if that is not
+   * worth it. A feed thus reads each of those rows about five times, at any rate of writes.
+   */
+  static long skipEndMs(Gap gap, Stability heard, long wallMs) {
+    var behind = heard.recent().stream().filter(it -> it.last() >= gap.first).toList();
+    long spanMs = behind.isEmpty() ? 0 : behind.getLast().leftMs() - behind.getFirst().leftMs();
+    long skipMs = Math.min((long) (SKIP_SHARE * spanMs), Math.min(PAUSE_MAX_MS, gap.leftMs));
+    return skipMs >= PAUSE_MIN_MS ? wallMs + skipMs : 0;
+  }
 
   /** Returns the numbers that are recent now, in order. */
   synchronized List<Recent> recentAt(Counter counter, Stability heard, long nowMs) {

@@ -150,7 +150,7 @@ final class Marks {
 
   private void awaitRetry(Busy busy, Raises.Raise raise) {
     try {
-      endRetry(busy, raise.await());
+      endRetry(busy, raise.await().mark());
     } catch (InterruptedException | RuntimeException error) {
       endRetry(busy, null);
     }

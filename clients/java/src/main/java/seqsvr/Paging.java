@@ -2,6 +2,7 @@ package seqsvr;
 
 import java.util.ArrayList;
 import java.util.List;
+import seqsvr.Position.Skip;
 
 /** Turns the results of one device's reads into pages. */
 final class Paging<Row> {
@@ -16,6 +17,13 @@ final class Paging<Row> {
 
   final boolean isEarly;
   private final int size;
+  private final String checksum;
+
+  /** Whether the device has brought no resume, and has received nothing yet. */
+  private boolean isNew;
+
+  private long purgedAtStart;
+  private Skip skip;
 
   /** The rows above the cursor that the device has received. */
   private final SentRows sent;
@@ -33,7 +41,11 @@ final class Paging<Row> {
   /** Whether the last page has left out rows that the device may receive now. */
   boolean hasRest;
 
-  Paging(Position position, int size, boolean isEarly) {
+  Paging(Position position, String checksum, int size, boolean isEarly) {
+    this.checksum = checksum;
+    isNew = position.resume() == null;
+    purgedAtStart = position.purged();
+    skip = position.skip();
     this.size = size;
     this.isEarly = isEarly;
     cursor = position.cursor();
@@ -53,7 +65,33 @@ final class Paging<Row> {
 
   /** Returns whether a scan has found only rows that the device has, and cannot move its cursor. */
   boolean findsNothingNew(Scan<Row> scan) {
-    return scan.passed() == cursor && scan.groups.keySet().stream().allMatch(sent::has);
+    return passedBy(scan) == cursor && scan.groups.keySet().stream().allMatch(sent::has);
+  }
+
+  /** Returns what a read may skip, or null. Another process with a wrong clock may have set it. */
+  Skip skipAt(long wallMs) {
+    if (skip == null || skip.upTo() <= cursor) return null;
+    return wallMs < skip.untilMs() && skip.untilMs() <= wallMs + Gaps.PAUSE_MAX_MS ? skip : null;
+  }
+
+  /**
+   * Returns whether a scan may move the cursor past a purged row. Recent numbers that all have rows
+   * hide none.
+   */
+  boolean mayPassPurge(Scan<Row> scan, boolean isNextRecent) {
+    long passed = passedBy(scan);
+    if (isNew || passed <= cursor) return false;
+    return !isNextRecent || scan.groups.headMap(passed, true).size() < passed - cursor;
+  }
+
+  /**
+   * Takes the highest purged number, and returns whether the device may have missed a tombstone. A
+   * number above safe is judged later, because a writer can still add a tombstone below it. No
+   * cursor passes it meanwhile.
+   */
+  boolean hasMissedPurge(long purged, long safe) {
+    if (isNew) purgedAtStart = Math.min(purged, safe);
+    return purged <= safe && purged > Math.max(cursor, purgedAtStart);
   }
 
   /** Returns the page of a device that has nothing to read. */
@@ -61,9 +99,13 @@ final class Paging<Row> {
     return pageOf(new ArrayList<>(), false);
   }
 
-  /** Makes a page from a complete scan. Returns null if that needs a scan with a higher limit. */
-  Feed.Page<Row> cut(Scan<Row> scan) {
-    long passed = scan.passed();
+  /**
+   * Makes a page from a complete scan. Returns null if that needs a scan with a higher limit. Until
+   * {@code skipUntilMs}, reads may leave out what the device has behind the gap.
+   */
+  Feed.Page<Row> cut(Scan<Row> scan, long skipUntilMs) {
+    long passed = passedBy(scan);
+    long highestBefore = sent.endOfRange(Long.MAX_VALUE);
     // A resume says which numbers the device has, but not how many rows share them.
     for (var group : scan.groups.entrySet())
       if (sent.has(group.getKey())) sent.add(group.getKey(), group.getValue().size());
@@ -81,7 +123,19 @@ final class Paging<Row> {
     room = usualRoom();
     boolean more = isRestPassed || (leftOut > 0 && isEarly);
     hasRest = more && (cursor > after || (acceptsRest && !rows.isEmpty()));
+    isNew &= cursor == after && rows.isEmpty();
+    if (!rows.isEmpty() || scan.cursor == after) {
+      // A number that these rows have overtaken is read once more. Its row may be a moment late.
+      long upTo = Math.min(sent.endOfRange(highestBefore), scan.safe);
+      if (leftOut > 0) upTo = Math.min(upTo, leftOut - 1);
+      skip = skipUntilMs > 0 && upTo > cursor ? new Skip(upTo, skipUntilMs) : null;
+    }
     return pageOf(rows, more);
+  }
+
+  /** A scan that has skipped rows never moves the cursor. */
+  private long passedBy(Scan<Row> scan) {
+    return scan.cursor == cursor ? scan.passed() : cursor;
   }
 
   /** Adds the rows to send. Returns the first number left out, or 0 at the end of the table. */
@@ -133,7 +187,7 @@ final class Paging<Row> {
   }
 
   private Feed.Page<Row> pageOf(List<Row> rows, boolean more) {
-    String resume = Position.resumeOf(cursor, sent.ranges);
-    return new Feed.Page<>(rows, Long.toString(cursor), resume, more);
+    var position = new Position(cursor, sent.ranges, checksum, purgedAtStart, skip, null);
+    return new Feed.Page<>(rows, Long.toString(cursor), position.toResume(), more);
   }
 }

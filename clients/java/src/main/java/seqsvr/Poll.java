@@ -27,6 +27,7 @@ final class Poll<Id, Row> extends DeviceReader<Id, Row> {
   Feed.Page<Row> run() throws InterruptedException {
     if (mayWait) runtime.waiting.add(waiter);
     try {
+      requireOwnResume();
       ask();
       Feed.Page<Row> page = findPage();
       // The device would ask for the same page again immediately.
@@ -64,7 +65,7 @@ final class Poll<Id, Row> extends DeviceReader<Id, Row> {
         boolean hasRows = !page.rows().isEmpty();
         if (isProgress(page) || (hasRows && !isHeldBack)) return page;
         if (hasRows) { // The device does not get this page.
-          paging = feed.pagingFrom(position);
+          paging = newPaging();
           hasHint = true;
         }
       }

@@ -68,6 +68,7 @@ final class Push<Id, Row> extends DeviceReader<Id, Row> implements Feed.Subscrip
   /** The application gets the error only after a running call of deliver has returned. */
   private void run() {
     try {
+      requireOwnResume();
       listen();
       do awaitNewsOrSample();
       while (!sendWithRetries());
@@ -117,6 +118,7 @@ final class Push<Id, Row> extends DeviceReader<Id, Row> implements Feed.Subscrip
     boolean isRefused = !isChecked && !SeqError.isRetryable(error);
     return isRefused
         || error instanceof Errors.Invalid
+        || error instanceof Follower.CursorAheadException
         || "PROTOCOL".equals(SeqError.codeOf(error));
   }
 

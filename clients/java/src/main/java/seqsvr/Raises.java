@@ -13,19 +13,21 @@ final class Raises {
   /** How many raises that do not wait run at once. */
   private static final int CONCURRENCY = 2;
 
+  /** What the database says: how far a cursor may go, and the highest number that was purged. */
+  record Marked(long mark, long purged) {}
+
   /**
    * A queued raise to a stable number. Those that are queued before one is awaited share a call.
    */
-  record Raise(long upTo, CallbackQueue<Long, Long>.Claim claim) {
-    /** Returns the counter's mark. */
-    long await() throws InterruptedException {
+  record Raise(long upTo, CallbackQueue<Long, Marked>.Claim claim) {
+    Marked await() throws InterruptedException {
       return claim.await();
     }
   }
 
   private final FeedRuntime<?> runtime;
   private final Feed.RaiseMarks raiseMarks;
-  private final CallbackQueue<Long, Long> batches;
+  private final CallbackQueue<Long, Marked> batches;
   private final CallbackQueue<String, Long> waits;
 
   Raises(FeedRuntime<?> runtime, Feed.RaiseMarks raiseMarks, long timeoutMs) {
@@ -64,13 +66,13 @@ final class Raises {
       throw FeedRuntime.errorOf(error);
     }
     String[] marks = answer.split(",");
-    if (marks.length != entries.size() || !answer.matches("\\d+(,\\d+)*"))
+    if (marks.length != entries.size() || !answer.matches("-?\\d++(?:,-?\\d++)*+"))
       throw Errors.invalid("raiseMarks must return the column marks, got %.80s".formatted(answer));
     return Arrays.stream(marks).mapToLong(Long::parseLong).toArray();
   }
 
   /** Answers each counter. If a batch and three samples of it all fail, it is an outage. */
-  private Long serve(List<Job<Long, Long>> batch) {
+  private Marked serve(List<Job<Long, Marked>> batch) {
     RuntimeException error = attempt(batch);
     if (error == null || batch.size() == 1) return null;
     var rest = new ArrayList<>(batch);
@@ -83,16 +85,19 @@ final class Raises {
   }
 
   /** Answers a batch, or returns its error. A counter that fails alone gets that error. */
-  private RuntimeException attempt(List<Job<Long, Long>> batch) {
+  private RuntimeException attempt(List<Job<Long, Marked>> batch) {
     // A batch that has timed out is not split further.
     if (batch.stream().allMatch(job -> job.answer.isDone())) return null;
     try {
-      long[] marks =
-          call(
-              batch.stream()
-                  .map(it -> "[" + it.sharingKey.key() + ",\"" + it.request + "\"]")
-                  .toList());
-      for (int at = 0; at < marks.length; at++) batch.get(at).answer.complete(marks[at]);
+      var entries = new ArrayList<String>();
+      for (var job : batch) {
+        entries.add("[" + job.sharingKey.key() + ",\"" + job.request + "\"]");
+        // This asks for the purged number. It is negated, so the lower of two answers is safe.
+        entries.add("[" + job.sharingKey.key() + ",\"0\"]");
+      }
+      long[] answers = call(entries);
+      for (int at = 0; at < batch.size(); at++)
+        batch.get(at).answer.complete(new Marked(answers[2 * at], -answers[2 * at + 1]));
       return null;
     } catch (RuntimeException error) {
       if (batch.size() == 1) batch.getFirst().answer.completeExceptionally(error);
@@ -100,7 +105,7 @@ final class Raises {
     }
   }
 
-  private void bisect(List<Job<Long, Long>> batch) {
+  private void bisect(List<Job<Long, Marked>> batch) {
     int middle = batch.size() / 2;
     for (var half : List.of(batch.subList(0, middle), batch.subList(middle, batch.size())))
       if (attempt(half) != null && half.size() > 1) bisect(half);

@@ -40,7 +40,8 @@ final class Scan<Row> {
   /** The first number whose rows may be missing, or 0 at the end of the table. */
   long leftOut;
 
-  private final long cursor;
+  /** The scan begins above this number, which is the device's cursor unless it skips rows. */
+  final long cursor;
 
   /** The numbers that the cursor passes only with a row. They too are known BEFORE any read. */
   private final List<Recent> recent;
@@ -53,10 +54,10 @@ final class Scan<Row> {
 
   private int rowCount;
 
-  Scan(Paging<Row> paging, long safe, List<Recent> recent, long latest) {
-    cursor = paging.cursor;
+  Scan(long cursor, int limit, long safe, List<Recent> recent, long latest) {
+    this.cursor = cursor;
     after = cursor;
-    limit = paging.limit();
+    this.limit = limit;
     this.safe = safe;
     this.recent = recent;
     this.latest = latest;

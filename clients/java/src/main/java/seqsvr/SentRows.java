@@ -17,8 +17,13 @@ final class SentRows {
   }
 
   boolean has(long seq) {
+    return endOfRange(seq) >= seq;
+  }
+
+  /** Returns the end of the last range that begins at or below the number, or 0. */
+  long endOfRange(long seq) {
     var below = ranges.floorEntry(seq);
-    return below != null && below.getValue() >= seq;
+    return below == null ? 0 : below.getValue();
   }
 
   /** Notes that the device has at least this many rows with the number. */

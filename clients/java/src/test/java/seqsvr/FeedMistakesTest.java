@@ -30,7 +30,7 @@ class FeedMistakesTest extends ClientFixture {
     assertNull(argumentOf(() -> client.feed((id, after, limit) -> null, row -> 1).sync("a", 0)));
     var ahead = error("REFUSED OUT_OF_RANGE: the cursor is above the counter");
     gateway.script("SEQ.STABLE", ahead, ahead);
-    assertEquals("cursor", argumentOf(() -> feed.sync("a", 9)));
+    assertEquals("cursor", argumentOf(() -> feed.sync("a", "r9")));
     assertNull(argumentOf(() -> client.stable(A, 9)));
   }
 

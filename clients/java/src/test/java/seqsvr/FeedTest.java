@@ -127,7 +127,7 @@ class FeedTest extends ClientFixture {
     gateway.script("SEQ.STABLE", Collections.nCopies(1_000, absent).toArray(String[]::new));
     var poll =
         inThread(() ->
-            assertThrows(RedisException.class, () -> feed.sync("a", 5, Duration.ofMinutes(1))));
+            assertThrows(RedisException.class, () -> feed.sync("a", "r5", Duration.ofMinutes(1))));
     until(() -> count("SEQ.STABLE") > 4);
     feed.close();
     assertEquals("CLOSED", SeqError.codeOf(poll.get()));
@@ -198,12 +198,12 @@ class FeedTest extends ClientFixture {
     var batches = new LinkedBlockingQueue<String>();
     var uuid = UUID.randomUUID();
     gateway.publish(5);
-    try (var feed = emptyFeed().counter(id -> A).raiseMarks(it -> batches.add(it) ? "5" : null)) {
+    try (var feed = emptyFeed().counter(id -> A).raiseMarks(it -> batches.add(it) ? "5,0" : null)) {
       var ids = List.of(-7L, uuid, new byte[] {0, -1});
       var texts = List.of("\"-7\"", "\"" + uuid + "\"", "{\"hex\":\"00ff\"}");
       for (int at = 0; at < ids.size(); at++) {
         feed.follow(ids.get(at), 0, page -> {}, error -> {});
-        assertEquals("[[" + texts.get(at) + ",\"5\"]]", batches.take());
+        assertEquals("[[%1$s,\"5\"],[%1$s,\"0\"]]".formatted(texts.get(at)), batches.take());
       }
     }
   }

@@ -1,5 +1,6 @@
 package seqsvr;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNull;
@@ -31,10 +32,10 @@ class RecentNumbersTest extends ClientFixture {
   void stopsAtAMissingRowAndResumesWithoutARepeat() throws Exception {
     var feed = feed();
     gateway.script("SEQ.STABLE", ALL_RECENT, ALL_RECENT, ALL_RECENT);
-    assertEquals(new Page<>(List.of(1L, 3L), "1", "r1.1-1", false), feed.sync("a", 0));
-    assertEquals(new Page<>(List.of(), "1", "r1.1-1", false), feed.sync("a", "r1.1-1"));
+    assertEquals(new Page<>(List.of(1L, 3L), "1", "r1.1-1~e8b7be43", false), feed.sync("a", 0));
+    assertEquals(new Page<>(List.of(), "1", "r1.1-1~e8b7be43", false), feed.sync("a", "r1.1-1"));
     table.add(2L);
-    assertEquals(new Page<>(List.of(2L, 3L), "3", false), feed.sync("a", "r1.1-1"));
+    assertEquals(new Page<>(List.of(2L, 3L), "3", "r3~e8b7be43", false), feed.sync("a", "r1.1-1"));
   }
 
   @Test
@@ -49,9 +50,9 @@ class RecentNumbersTest extends ClientFixture {
     gateway.script("SEQ.STABLE", ALL_RECENT, ALL_RECENT, ALL_RECENT);
     assertEquals("1", feed.sync("a", 0).cursor());
     nowMs.set(11_999);
-    assertEquals("1", feed.sync("a", 1).cursor());
+    assertEquals("1", feed.sync("a", "r1").cursor());
     nowMs.set(12_000);
-    assertEquals("3", feed.sync("a", 1).cursor());
+    assertEquals("3", feed.sync("a", "r1").cursor());
   }
 
   @Test
@@ -70,8 +71,8 @@ class RecentNumbersTest extends ClientFixture {
   void syncManyIsPartialWithoutMoreBehindAGap() throws Exception {
     table.addAll(List.of(4L, 5L));
     gateway.script("SEQ.STABLE", news("a", 5, 5, "1 5 12000"));
-    var result = feed().pageSize(1).syncMany(Map.of("a", 1));
-    assertEquals("r1.1-1", result.pages().get(0).resume());
+    var result = feed().pageSize(1).syncMany(Map.of("a", "r1"));
+    assertEquals("r1.1-1~e8b7be43", result.pages().get(0).resume());
     assertTrue(result.partial());
     assertFalse(result.more());
   }
@@ -102,13 +103,27 @@ class RecentNumbersTest extends ClientFixture {
   @Test
   void resumeListsItsFirstRanges() {
     var early = new TreeMap<>(Map.of(12L, 14L, 20L, 20L));
-    assertEquals("r10.1-3.5-1", Position.resumeOf(10, early));
+    assertEquals("r10.1-3.5-1~0", new Position(10, early, "0", 0, null, null).toResume());
     assertEquals(early, Position.parse("r10.1-3.5-1").early());
     assertEquals("10", Feed.positionOf("r10.1-3.5-1"));
     assertEquals("0", Feed.positionOf(null));
     var odd = new SentRows(Map.of());
     LongStream.range(0, 300).forEach(at -> odd.add(2 * at + 2, 1));
-    assertEquals("r0" + ".1-1".repeat(200), Position.resumeOf(0, odd.ranges));
+    var position = new Position(0, odd.ranges, "0", 0, new Position.Skip(600, 1), null);
+    assertEquals("r0" + ".1-1".repeat(200) + "~0", position.toResume());
+  }
+
+  @Test
+  void resumeNamesItsIdByTheCrc32OfItsTextOrBytes() {
+    for (Object id : List.of("123456789", 123456789L, "123456789".getBytes(UTF_8)))
+      assertEquals("cbf43926", Position.checksumOf(id));
+  }
+
+  @Test
+  void resumeAtTurnsANumberIntoAResumeAndKeepsAResume() {
+    assertEquals("r42~v", Feed.resumeAt(42));
+    assertEquals("r0~v", Feed.resumeAt(null));
+    assertEquals("r42.1-2", Feed.resumeAt("r42.1-2"));
   }
 
   @Test

@@ -67,7 +67,7 @@ class SyncAsyncTest extends ClientFixture {
       until(() -> channelCount() == 20);
       gateway.publish(2);
       blocked.await();
-      assertEquals("2", feed.syncAsync("other", 1, WAIT).get().cursor());
+      assertEquals("2", feed.syncAsync("other", "r1", WAIT).get().cursor());
     } finally {
       gate.complete(null);
     }
@@ -98,7 +98,7 @@ class SyncAsyncTest extends ClientFixture {
   /** The fake gateway's counters stand at 1, so these polls wait. */
   private static List<CompletableFuture<Feed.Page<Long>>> pollsOf(
       Feed<String, Long> feed, int count) {
-    return IntStream.range(0, count).mapToObj(at -> feed.syncAsync("" + at, 1, WAIT)).toList();
+    return IntStream.range(0, count).mapToObj(at -> feed.syncAsync("" + at, "r1", WAIT)).toList();
   }
 
   private int channelCount() {
