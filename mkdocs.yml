@@ -54,6 +54,7 @@ nav:
       - docs/messenger.md
       - docs/sync-clients.md
       - The mark: docs/mark.md
+      - mark/README.md
       - An existing schema: docs/existing-schema.md
       - docs/stores.md
       - docs/migration.md
@@ -70,7 +71,6 @@ nav:
           - Python: examples/python/README.md
           - HTTP: examples/http/README.md
           - gRPC: examples/raw-grpc/README.md
-          - examples/fence/README.md
   - Operations:
       - Troubleshooting: OPERATIONS.md
       - docs/late-messages.md

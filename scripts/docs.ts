@@ -34,7 +34,7 @@ const PAGES = [
     text: () => `${JSON.stringify(OPENAPI, null, 2)}\n`,
   },
   ...['postgresql', 'mysql'].map((product) => {
-    const source = `examples/fence/mark-${product}.sql`;
+    const source = `mark/mark-${product}.sql`;
     return { page: source.replace(/sql$/, 'json'), source, text: () => statementsOf(source) };
   }),
 ];

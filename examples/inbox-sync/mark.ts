@@ -1,7 +1,7 @@
 import { readFile } from 'node:fs/promises';
 import type { Pool } from 'pg';
 
-const SQL_FILE = new URL('examples/fence/mark-postgresql.sql', import.meta.resolve('seqsvr/package.json'));
+const SQL_FILE = new URL('mark/mark-postgresql.sql', import.meta.resolve('seqsvr/package.json'));
 
 /** Adds the trigger to the table. A real application does this in a migration. */
 export async function installMark(pool: Pool): Promise<void> {

@@ -37,7 +37,7 @@ describe("the Java library's recipes on PostgreSQL", function () {
     writeFileSync(source, programOfReadme());
     const redis = `redis://${cluster.addressOf('alloc-1', 'redisListen')}`;
     const database = `jdbc:postgresql://127.0.0.1:${postgres.port}/postgres?user=${postgres.user}`;
-    const mark = join(projectRoot, 'examples/fence/mark-postgresql.sql');
+    const mark = join(projectRoot, 'mark/mark-postgresql.sql');
     lines = (await run(javaCommand(source, redis, database, mark, policyOfManual()))).split('\n');
   });
 

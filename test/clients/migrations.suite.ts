@@ -14,7 +14,7 @@ import { buildMigrations, python } from './languages/python.ts';
 import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const LIMIT_MS = 900_000;
-const COPIED = ['docs/mark.md', 'examples/fence/mark-mysql.json', 'examples/fence/mark-postgresql.json'];
+const COPIED = ['docs/mark.md', 'mark/mark-mysql.json', 'mark/mark-postgresql.json'];
 const PROJECTS = [
   { tool: 'Django', product: 'MySQL', drivers: ['mysqlclient', 'PyMySQL'] },
   { tool: 'Django', product: 'MariaDB', drivers: ['mysqlclient'] },

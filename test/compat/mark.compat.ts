@@ -1,6 +1,6 @@
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { Database, FENCE_FOLDER, insert, outcomeOf, raise, tryRaise } from '../harness/processes/mark-database.ts';
+import { Database, MARK_FOLDER, insert, outcomeOf, raise, tryRaise } from '../harness/processes/mark-database.ts';
 import type { Product, SqlPool } from '../harness/processes/sql-pool.ts';
 import { type SqlServer, startSqlServer } from '../harness/processes/sql-server.ts';
 import {
@@ -32,7 +32,8 @@ function defineSuite(product: Product, release: Release): void {
   let database: Database;
 
   before(async function () {
-    releasedFolder = join((await releasedOrSkip(this, release)).root, 'examples', 'fence');
+    const { root } = await releasedOrSkip(this, release);
+    releasedFolder = join(root, isAtLeast(release, '0.13.0') ? 'mark' : 'examples/fence');
     server = (await startSqlServer(product)) ?? skip(this, `${product} is not installed`);
   });
   beforeEach(async () => {
@@ -51,13 +52,13 @@ function defineSuite(product: Product, release: Release): void {
     await insert(admin, 1);
     await raise(app, 100);
 
-    await protectWith(FENCE_FOLDER);
+    await protectWith(MARK_FOLDER);
     if (!isPostgres) await admin.query('GRANT EXECUTE ON PROCEDURE seqsvr_mark_try_raise_inboxes TO app');
     await expectFences(app, { from: 100, to: 200 });
     if (release === PREVIOUS_RELEASE) {
       await protectWith(releasedFolder);
       await expectFences(app, { from: 200, to: 300 });
-      await protectWith(FENCE_FOLDER);
+      await protectWith(MARK_FOLDER);
       await expectFences(app, { from: 300, to: 400 });
     }
     expect(await outcomeOf(admin.query("UPDATE messages SET body = 'late' WHERE seq = 1"))).to.equal('40001');
@@ -72,7 +73,7 @@ function defineSuite(product: Product, release: Release): void {
 
   it('can change the type of a feed that the released file has unprotected', async () => {
     const raiseBytes = () => tryRaise(database.admin, '[[{"hex":"ff"},"7"]]');
-    await protectWith(FENCE_FOLDER);
+    await protectWith(MARK_FOLDER);
     await database.install(undefined, releasedFolder);
     await database.unprotect('messages');
     await database.admin.query('DROP TABLE messages');
@@ -81,7 +82,7 @@ function defineSuite(product: Product, release: Release): void {
       await database.protect();
       expect(await tryRaise(database.admin, '[["ada","7"]]').catch(String)).to.include('has changed its type');
     }
-    await protectWith(FENCE_FOLDER);
+    await protectWith(MARK_FOLDER);
     expect(await raiseBytes()).to.equal('7');
   });
 

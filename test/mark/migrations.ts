@@ -4,7 +4,7 @@ import { expect } from 'chai';
 import { transformSync } from 'esbuild';
 import {
   type Database,
-  FENCE_FOLDER,
+  MARK_FOLDER,
   insert,
   markBlock,
   outcomeOf,
@@ -34,7 +34,7 @@ export function describeMigrations(product: Product, current: () => Database): v
       it(`is installed and removed through a driver${collation && ` with ${collation}`}`, async () => {
         if (collation) await admin.query(`SET NAMES ${collation.split('_')[0]} COLLATE ${collation}`);
         const settings = () => admin.query(isPostgres ? 'SHOW ALL' : 'SELECT @@sql_mode, @@collation_connection');
-        const file = join(FENCE_FOLDER, isPostgres ? 'mark-postgresql.json' : 'mark-mysql.json');
+        const file = join(MARK_FOLDER, isPostgres ? 'mark-postgresql.json' : 'mark-mysql.json');
         const before = await settings();
         for (const statement of JSON.parse(readFileSync(file, 'utf8')) as string[]) await admin.query(statement);
         for (let run = 0; run < 2; run++) await call('protect', "'inboxes', 'messages', 'inbox', 'seq', 'views'");

@@ -1,15 +1,5 @@
-import { readFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { expect } from 'chai';
-import {
-  Database,
-  FENCE_FOLDER,
-  insert,
-  markBlock,
-  outcomeOf,
-  raise,
-  tryRaise,
-} from '../harness/processes/mark-database.ts';
+import { Database, insert, markBlock, outcomeOf, raise, tryRaise } from '../harness/processes/mark-database.ts';
 import type { Product, SqlValue } from '../harness/processes/sql-pool.ts';
 
 const UUID = 'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11';
@@ -211,15 +201,6 @@ export function describeSetup(product: Product, current: () => Database): void {
       for (const [names, message] of mistakes) expect(await database.protect(names).catch(String)).to.match(message);
       expect(await database.unprotect('days').catch(String)).to.include('feed inboxes has no table days');
       expect(await tryInsert(1)).to.equal('40001');
-    });
-
-    it('protects the table of the statements without a trigger, and leaves their marks alone', async () => {
-      const statements = readFileSync(join(FENCE_FOLDER, isPostgres ? 'postgresql.sql' : 'mysql.sql'), 'utf8');
-      await database.admin.query(statements.split('-- name: create-mark')[0]!);
-      await database.protect({ table: 'records', counter: 'counter' });
-      await raise(database.admin, 1);
-      expect(await tryQuery("INSERT INTO records VALUES ('ada', 'a', 1, '')")).to.equal('40001');
-      expect(await database.admin.query('SELECT * FROM marks')).to.deep.equal([]);
     });
 
     it("keeps the triggers, the procedures and the marks through the manual's backup", async () => {

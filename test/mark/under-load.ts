@@ -6,7 +6,7 @@ import { SeqClient } from '../../src/client/client.ts';
 import { MemorySeqServer } from '../../src/client/testing.ts';
 import {
   type Database,
-  FENCE_FOLDER,
+  MARK_FOLDER,
   insert,
   moveStep,
   outcomeOf,
@@ -170,7 +170,7 @@ export function describeUnderLoad(product: Product, current: () => Database): vo
           const call = "CALL seqsvr_mark_protect('inboxes', 'messages', 'inbox', 'seq', '')";
           return database.shell('mysql chat --raw -e "$SQL" | mysql chat', { sql: call, user: migrator });
         };
-        const own = readFileSync(join(FENCE_FOLDER, 'mark-mysql.sql'), 'utf8');
+        const own = readFileSync(join(MARK_FOLDER, 'mark-mysql.sql'), 'utf8');
         await admin.query(`SET GLOBAL log_bin_trust_function_creators = 1; CREATE USER ${migrator}, ${reader};
         GRANT ALL ON ${address.database}.* TO ${migrator}`);
         await migrate(await releasedFile(this, database, '0.8.0'));

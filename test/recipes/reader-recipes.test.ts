@@ -82,7 +82,7 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
     cleanUps.push(() => server.close());
     recipes = await connect(primary);
     await recipes.primary.query(BLOCKS.find(({ language }) => language === 'sql')!.text);
-    await recipes.primary.query(readFileSync(join(projectRoot, 'examples/fence/mark-postgresql.sql'), 'utf8'));
+    await recipes.primary.query(readFileSync(join(projectRoot, 'mark/mark-postgresql.sql'), 'utf8'));
     await recipes.primary.query("CALL seqsvr_mark.protect('inboxes', 'messages', 'inbox', 'seq', '')");
     await recipes.primary.query(sqlWith('access_version'));
   });

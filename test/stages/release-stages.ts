@@ -79,7 +79,6 @@ const LIVE: Stage = {
     'recipes/chat-badges': [1, 0.7],
     'live/sets': [0.3, 1.1],
     'live/key-slots': [0.2, 1.1],
-    'recipes/fence': [0.2, 0.9],
     'mark/primaries': [0.2, 1],
     'live/forgotten-connections': [0.2, 0.6],
     'live/unknown-grpc': [0.2, 1],

@@ -10,7 +10,7 @@ const DOCKER_FILES = [
   ...['docker.test.ts', 'engine.ts', 'make-engine.sh'].map((name) => `test/machines/${name}`),
 ];
 const MARK_FILES = [
-  ...['mysql', 'postgresql'].flatMap((name) => ['sql', 'json'].map((type) => `examples/fence/mark-${name}.${type}`)),
+  ...['mysql', 'postgresql'].flatMap((name) => ['sql', 'json'].map((type) => `mark/mark-${name}.${type}`)),
   'test/mark/versions.test.ts',
 ];
 const OLDER_RELEASES = RELEASES.slice(0, -1).toReversed();

@@ -16,6 +16,7 @@ const BESIDE_CODE = [
   'deploy',
   'clients',
   'examples',
+  'mark',
   'test',
   'test/sim/corpus',
   ...['clients', 'examples', 'src', 'test'].flatMap(foldersIn),

@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { messageOf } from '../../../src/base/errors.ts';
 import { type Counter, SeqClient, type Work } from '../../../src/client/client.ts';
-import { FENCE_FOLDER } from '../../harness/processes/mark-database.ts';
+import { MARK_FOLDER } from '../../harness/processes/mark-database.ts';
 import { eventually, pause, until } from '../../harness/until.ts';
 import { type Handler, loadStack, type Message } from './stack.ts';
 
@@ -107,7 +107,7 @@ const SCENARIOS = {
   async rejections(): Promise<unknown[]> {
     const { isRetryable } = await import(join(process.argv[2]!, 'retryable.js'));
     const message = newMessage();
-    await pool.query(readFileSync(join(FENCE_FOLDER, 'mark-postgresql.sql'), 'utf8'));
+    await pool.query(readFileSync(join(MARK_FOLDER, 'mark-postgresql.sql'), 'utf8'));
     await pool.query("CALL seqsvr_mark.protect('inboxes', 'messages', 'inbox', 'seq')");
     await pool.query('CALL seqsvr_mark.raise_inboxes($1, 5)', [message.inbox]);
     const attempts = [5n, 0n].map((seq) =>

@@ -6,11 +6,11 @@ import type { SqlServer } from './sql-server.ts';
 import { blocksOf } from '../blocks.ts';
 import { projectRoot } from '../project-root.ts';
 
-export const FENCE_FOLDER = join(projectRoot, 'examples', 'fence');
+export const MARK_FOLDER = join(projectRoot, 'mark');
 
 let databaseCount = 0;
 
-/** A new test database, with helpers that run the commands of examples/fence in the server's SQL dialect. */
+/** A new test database, with helpers that run the commands of the mark in the server's SQL dialect. */
 export class Database {
   readonly server: SqlServer;
   readonly address: SqlAddress;
@@ -45,7 +45,7 @@ export class Database {
   }
 
   /** Runs the SQL file, which `edit` can change first. `folder` can be that of a release. */
-  async install(edit = (sql: string) => sql, folder = FENCE_FOLDER): Promise<void> {
+  async install(edit = (sql: string) => sql, folder = MARK_FOLDER): Promise<void> {
     const file = join(folder, this.isPostgres ? 'mark-postgresql.sql' : 'mark-mysql.sql');
     await this.runScript(edit(readFileSync(file, 'utf8')));
   }
@@ -78,7 +78,7 @@ export class Database {
     const [client, dump] = this.isPostgres ? ['psql', 'pg_dump'] : ['mysql', 'mysqldump'];
     const alias = `${client}() { shift; ${quoted(this.server.client)} "$@"; }
       ${dump}() { shift; ${quoted(this.#dumpCommand())} "$@"; }`;
-    return run(['bash', '-eo', 'pipefail', '-c', `${alias}\n${commands}`], { cwd: FENCE_FOLDER, env: { SQL: sql } });
+    return run(['bash', '-eo', 'pipefail', '-c', `${alias}\n${commands}`], { cwd: MARK_FOLDER, env: { SQL: sql } });
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

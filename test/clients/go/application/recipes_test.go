@@ -191,7 +191,7 @@ func TestTheServerAcceptsTheSettlesOfAFullScope(t *testing.T) {
 
 func TestAFeedOnGormRaisesTheMark(t *testing.T) {
 	ctx, s, m := t.Context(), withGorm, newMessage()
-	must(withPgx.db.Exec(ctx, string(must(os.ReadFile("../../../../examples/fence/mark-postgresql.sql")))))
+	must(withPgx.db.Exec(ctx, string(must(os.ReadFile("../../../../mark/mark-postgresql.sql")))))
 	must(withPgx.db.Exec(ctx, `CALL seqsvr_mark.protect('inboxes', 'messages', 'inbox', 'seq', '')`))
 	defer withPgx.db.Exec(ctx, `CALL seqsvr_mark.unprotect('inboxes', 'messages')`)
 	s.inboxes = must(seqsvr.NewFeed(s.client, inboxOptions(s.db)))
@@ -250,7 +250,7 @@ func countRejected(t *testing.T, write func(message) error) int64 {
 // receive checks that a sync returns just this message. go.suite.ts reports its failure as a violation.
 func receive(t *testing.T, want message, after int64) (message, int64) {
 	t.Helper()
-	page := must(withGorm.inboxes.Sync(t.Context(), want.Inbox, after, 0))
+	page := must(withGorm.inboxes.Sync(t.Context(), want.Inbox, must(seqsvr.ResumeAt(after)), 0))
 	changes, upTo := page.Rows, must(strconv.ParseInt(page.Cursor, 10, 64))
 	if len(changes) != 1 || changes[0].Body != want.Body || changes[0].Deleted != want.Deleted {
 		t.Fatalf("the device missed %v, and got %v", want, changes)

@@ -17,7 +17,7 @@ import redis
 import seqsvr
 
 EXAMPLES = Path(__file__).parents[4] / "examples"
-MARK = EXAMPLES / "fence/mark-postgresql.sql"
+MARK = EXAMPLES.parent / "mark/mark-postgresql.sql"
 LIMIT_S = 60
 PAGE_SIZE = 500
 MISSED = os.environ["MISSED_MESSAGE"]

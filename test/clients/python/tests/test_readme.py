@@ -36,7 +36,7 @@ import seqsvr.asyncio
 
 README = Path(__file__).parents[4] / "clients/python/README.md"
 ENDPOINTS = Path(__file__).parents[4] / "docs/endpoints.md"
-MARK = Path(__file__).parents[4] / "examples/fence/mark-postgresql.sql"
+MARK = Path(__file__).parents[4] / "mark/mark-postgresql.sql"
 SEQSVR_PORT = int(os.environ["SEQSVR_PORT"])
 LIMIT_S = 30
 MISSED = os.environ["MISSED_MESSAGE"]
@@ -150,7 +150,7 @@ def transaction(page):
 
 
 def sync(page, inbox, after):
-    reply = page.feed.sync(inbox, after)
+    reply = page.feed.sync(inbox, seqsvr.resume_at(after))
     return int(reply.cursor), {row.id: row.body for row in reply.rows}
 
 
