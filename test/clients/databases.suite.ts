@@ -2,7 +2,7 @@ import { randomUUID } from 'node:crypto';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.ts';
-import type { RowsRequest, SeqClient } from '../../src/client/client.ts';
+import { positionOf, type RowsRequest, type SeqClient } from '../../src/client/client.ts';
 import { freeServePort, SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.ts';
 import { times } from '../harness/feed/scene.ts';
 import { type Command, run } from '../harness/processes/run.ts';
@@ -242,10 +242,10 @@ describe('the recipes of docs/stores.md (long)', function () {
   async function copyOf(inbox: string): Promise<Map<string, Row>> {
     const copy = new Map<string, Row>();
     const last = await client!.key(inbox).stability();
-    for (let cursor = '0'; BigInt(cursor) < last.latest;) {
-      const page = JSON.parse(JSON.stringify(await database.inboxes.feed.sync(inbox, cursor, { waitMs: 20_000 })));
+    for (let resume = '0'; BigInt(positionOf(resume)) < last.latest;) {
+      const page = JSON.parse(JSON.stringify(await database.inboxes.feed.sync(inbox, resume, { waitMs: 20_000 })));
       database.apply(copy, page.rows);
-      cursor = page.cursor;
+      resume = page.resume;
     }
     return copy;
   }

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.ts';
-import { SeqClient } from '../../src/client/client.ts';
+import { positionOf, SeqClient } from '../../src/client/client.ts';
 import { type ClusterOptions, TestCluster } from '../harness/cluster/cluster.ts';
 import { type Backend, type Cursors, namesOf, outcomeOf, Scene } from '../harness/feed/scene.ts';
 import { after as cursorsAfter, rowsById, SYNC_MANY_SCENARIOS } from '../harness/feed/sync-many-scenarios.ts';
@@ -85,7 +85,7 @@ describe('syncMany', function () {
           saved = cursorsAfter(saved, result);
           for (const page of result.pages.filter(({ id }) => id === down))
             for (const row of namesOf(page)) received.add(row);
-          return BigInt(saved[down!]!) >= BigInt(newSeq) ? true : undefined;
+          return BigInt(positionOf(saved[down!])) >= BigInt(newSeq) ? true : undefined;
         });
         expect([...received], violation(`${name} missed a row`)).to.deep.equal(['new']);
       }),

@@ -131,9 +131,9 @@ describe('the recipes of docs/sync-clients.md (long)', function () {
     const plain: Backend = {
       push: recipes.rxdb.push,
       async pull(_space, checkpoint) {
-        const { rows, cursor } = await recipes.notes.feed.sync(space, (checkpoint as { cursor?: string })?.cursor);
+        const { rows, resume } = await recipes.notes.feed.sync(space, (checkpoint as { cursor?: string })?.cursor);
         const documents = rows.map(({ id, body }: Record<string, string>) => ({ id, body, _deleted: false }));
-        return { documents, checkpoint: { cursor } };
+        return { documents, checkpoint: { cursor: resume } };
       },
     };
     const device = keep(await openRxDb(plain, space));

@@ -1,6 +1,6 @@
 import { randomInt } from 'node:crypto';
 import { expect } from 'chai';
-import type { Page } from '../../src/client/client.ts';
+import { type Page, positionOf } from '../../src/client/client.ts';
 import { TestCluster } from '../harness/cluster/cluster.ts';
 import { Database } from '../harness/processes/mark-database.ts';
 import { startPgBouncer } from '../harness/processes/pgbouncer.ts';
@@ -122,7 +122,7 @@ describe('the recipes of docs/existing-schema.md, on two servers behind PgBounce
     }
     const device: Device = { workspace: 'split', copy: new Map(), cursor: '0' };
     for (let more = true; more;) more = receive(device, await feed.sync('split', device.cursor));
-    expect([device.copy.size, device.cursor], violation('rows were missed')).to.deep.equal([1_800, '6']);
+    expect([device.copy.size, positionOf(device.cursor)], violation('rows were missed')).to.deep.equal([1_800, '6']);
     await databases.west.admin.transaction(async (db) => {
       await db.query(
         "INSERT INTO issues (workspace, id, seq) VALUES ('split', 'slow', ?)",
@@ -132,7 +132,7 @@ describe('the recipes of docs/existing-schema.md, on two servers behind PgBounce
       await recipes.client.key('split').stable({ after: 7n, waitMs: 30_000 });
       await pause(1_000);
       receive(device, await feed.sync('split', device.cursor));
-      expect(device.cursor, violation('the cursor passed an open writer')).to.equal('6');
+      expect(positionOf(device.cursor), violation('the cursor passed an open writer')).to.equal('6');
     });
   });
 
@@ -276,7 +276,7 @@ describe('the recipes of docs/existing-schema.md, on two servers behind PgBounce
 
   function receive(device: Device, page: Page<Change>): boolean {
     recipes.applyChanges(device.copy, page.rows);
-    device.cursor = device.workspace === 'split' ? page.cursor : page.resume;
+    device.cursor = page.resume;
     return page.more;
   }
 

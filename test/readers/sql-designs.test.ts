@@ -152,12 +152,12 @@ describe('numbering with the database alone', function () {
         },
       });
       await storeWithSeqsvr('a');
-      const cursor = await until('the cursor moves', CURSOR_LIMIT_MS, async () => {
+      const resume = await until('the cursor moves', CURSOR_LIMIT_MS, async () => {
         const page = await feed.sync(inbox);
-        return page.cursor === '0' ? undefined : page.cursor;
+        return page.cursor === '0' ? undefined : page.resume;
       });
       await storeWithSeqsvr('b', shards[1]);
-      expect((await feed.sync(inbox, cursor)).rows.map(({ id }) => id)).to.deep.equal(['b']);
+      expect((await feed.sync(inbox, resume)).rows.map(({ id }) => id)).to.deep.equal(['b']);
     });
   });
 

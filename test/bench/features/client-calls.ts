@@ -1,6 +1,6 @@
 import { ok } from 'node:assert';
 import { setMaxListeners } from 'node:events';
-import { type Feed, SeqClient } from '../../../src/client/client.ts';
+import { type Feed, resumeAt, SeqClient } from '../../../src/client/client.ts';
 import type { Feature } from './loads.ts';
 import { type Call, type Prepare, sliceAt, type Workload } from './workload.ts';
 
@@ -24,7 +24,7 @@ export function clientCalls(address: string): Prepare {
     };
     const feed = client.feed({ read, shared: feature === 'follow' });
     if (feature.startsWith('sync')) await client.writeMany(counters(0, keys.length), store(keys));
-    const cursors = keys.map((key) => [key, String(lasts.get(key))] as const);
+    const cursors = keys.map((key) => [key, resumeAt(lasts.get(key))] as const);
     const calls: Readonly<Record<Feature, () => Call>> = {
       next: () => (at) => client.key(keys[at]!).next(),
       nextRange: () => (at) => client.key(keys[at]!).nextRange(size),

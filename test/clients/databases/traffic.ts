@@ -46,6 +46,7 @@ interface Device {
   readonly inbox: string;
   readonly copy: Map<string, Row>;
   cursor: string;
+  resume: string;
 }
 
 /** Sends, edits and deletes through a database's recipe while devices sync, and makes some statements late or fail. */
@@ -170,13 +171,14 @@ export class Traffic {
   }
 
   #receive(device: Device, page: Page<Row>): void {
-    const { rows, cursor } = JSON.parse(JSON.stringify(page)) as Page<Row>;
+    const { rows, cursor, resume } = JSON.parse(JSON.stringify(page)) as Page<Row>;
     this.#database.apply(device.copy, rows);
     device.cursor = cursor;
+    device.resume = resume;
   }
 
   readonly #follow = async (device: Device, signal: AbortSignal): Promise<void> => {
-    for await (const page of this.#database.inboxes.feed.follow(device.inbox, device.cursor, { signal }))
+    for await (const page of this.#database.inboxes.feed.follow(device.inbox, device.resume, { signal }))
       this.#receive(device, page);
   };
 
@@ -184,7 +186,7 @@ export class Traffic {
     this.#follow(device, AbortSignal.any([signal, AbortSignal.timeout(1_000)]));
 
   readonly #poll = async (device: Device): Promise<void> => {
-    const page = await this.#database.inboxes.feed.sync(device.inbox, device.cursor);
+    const page = await this.#database.inboxes.feed.sync(device.inbox, device.resume);
     this.#receive(device, page);
     if (!page.more) await pause(1_000);
   };
@@ -198,7 +200,7 @@ export class Traffic {
 }
 
 function newDevice(inbox: string): Device {
-  return { inbox, copy: new Map(), cursor: '0' };
+  return { inbox, copy: new Map(), cursor: '0', resume: '0' };
 }
 
 /** Returns the ids whose texts differ. */

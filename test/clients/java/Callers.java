@@ -36,10 +36,11 @@ final class Callers {
   private static Call callOf(SeqClient client, String load) throws Exception {
     if (load.equals("next")) return at -> client.next(Counter.uid(at));
     if (load.equals("write")) return at -> write(client, at);
-    long[] cursors = new long[COUNTER_COUNT];
-    for (int at = 0; at < COUNTER_COUNT; at++) cursors[at] = write(client, at);
+    // The previous release's library runs this too, so each resume has no suffix.
+    String[] resumes = new String[COUNTER_COUNT];
+    for (int at = 0; at < COUNTER_COUNT; at++) resumes[at] = "r" + write(client, at);
     Feed<String, Long> feed = client.feed((id, after, limit) -> List.of(), seq -> seq);
-    return at -> feed.sync(PREFIX + at, cursors[at]);
+    return at -> feed.sync(PREFIX + at, resumes[at]);
   }
 
   private static long write(SeqClient client, int at) throws Exception {

@@ -75,14 +75,14 @@ public final class CassandraInboxes {
   }
 
   private Void syncUntilLast(String inbox) throws InterruptedException {
-    String cursor = "0";
-    for (long last = Long.MAX_VALUE; Long.parseLong(cursor) < last; ) {
-      var page = feed.sync(inbox, cursor, Duration.ofSeconds(20));
+    String resume = "0";
+    for (long last = Long.MAX_VALUE; Long.parseLong(Feed.positionOf(resume)) < last; ) {
+      var page = feed.sync(inbox, resume, Duration.ofSeconds(20));
       for (Row row : page.rows()) {
         System.out.println(inbox + " " + row.getString("id") + " " + row.getLong("seq"));
         if ("last".equals(row.getString("id"))) last = row.getLong("seq");
       }
-      cursor = page.cursor();
+      resume = page.resume();
     }
     return null;
   }

@@ -31,6 +31,7 @@ final class Features {
 
   /** The table. Each key has the rows of its last write. */
   private final Map<String, Long> lasts = new ConcurrentHashMap<>();
+  private final Map<String, String> resumes = new HashMap<>();
 
   public static void main(String[] args) throws Exception {
     var threads = Executors.newCachedThreadPool(Features::daemonThread);
@@ -59,6 +60,7 @@ final class Features {
     if (load.feature.startsWith("sync")) {
       List<Long> seqs = CLIENT.writeMany(counters, all -> {});
       for (int at = 0; at < COUNTER_COUNT; at++) lasts.put(keys.get(at), seqs.get(at));
+      lasts.forEach((key, seq) -> resumes.put(key, Feed.resumeAt(seq)));
     }
     if (isFollow) keys.subList(0, load.callerCount).forEach(this::connectDevices);
   }
@@ -109,12 +111,12 @@ final class Features {
       case "writeMany" -> CLIENT.writeMany(sliceAt(counters, at), seqs -> {});
       case "transaction" -> CLIENT.transaction(run -> run.accept(""), tx -> writeEach(at));
       case "sync" -> {
-        long cursor = load.size > 0 ? 0 : lasts.get(keys.get(at));
-        require(feed.sync(keys.get(at), cursor).rows().size() == load.size);
+        String resume = load.size > 0 ? "0" : resumes.get(keys.get(at));
+        require(feed.sync(keys.get(at), resume).rows().size() == load.size);
       }
       case "syncMany" -> {
-        var cursors = new HashMap<String, Long>();
-        for (String key : sliceAt(keys, at)) cursors.put(key, lasts.get(key));
+        var cursors = new HashMap<String, String>();
+        for (String key : sliceAt(keys, at)) cursors.put(key, resumes.get(key));
         require(feed.syncMany(cursors).errors().isEmpty());
       }
       default -> {

@@ -36,7 +36,7 @@ public final class FeedCost {
   private final AtomicInteger statementCount = new AtomicInteger();
   private final Queue<Double> delaysMs = new ConcurrentLinkedQueue<>();
   private final Semaphore arrivals = new Semaphore(0);
-  private List<String> cursors;
+  private List<Feed.Page<Message>> pages;
 
   private FeedCost() {
     var env = System.getenv();
@@ -123,9 +123,9 @@ public final class FeedCost {
   }
 
   private String poll(String way, String prefix, int inboxCount, long forMs) throws Exception {
-    if (cursors == null) {
-      var pages = IntStream.range(0, inboxCount).mapToObj(at -> feed.syncAsync(prefix + at, 0));
-      cursors = pages.toList().stream().map(page -> page.join().cursor()).toList();
+    if (pages == null) {
+      var syncs = IntStream.range(0, inboxCount).mapToObj(at -> feed.syncAsync(prefix + at, 0));
+      pages = syncs.toList().stream().map(sync -> sync.join()).toList();
     }
     statementCount.set(0);
     var pollCount = new AtomicInteger();
@@ -134,8 +134,8 @@ public final class FeedCost {
         () -> {
           while (System.nanoTime() - startNs < forMs * 1_000_000) {
             int at = pollCount.getAndIncrement() % inboxCount;
-            if (way.equals("feed")) feed.sync(prefix + at, cursors.get(at));
-            else read(prefix + at, Long.parseLong(cursors.get(at)), 500);
+            if (way.equals("feed")) feed.sync(prefix + at, pages.get(at).resume());
+            else read(prefix + at, Long.parseLong(pages.get(at).cursor()), 500);
           }
           return null;
         };
@@ -149,8 +149,8 @@ public final class FeedCost {
   private String rush(String prefix, int syncCount) throws Exception {
     var syncs =
         IntStream.range(0, syncCount)
-            .map(count -> count % cursors.size())
-            .mapToObj(at -> feed.syncAsync(prefix + at, cursors.get(at)))
+            .map(count -> count % pages.size())
+            .mapToObj(at -> feed.syncAsync(prefix + at, pages.get(at).resume()))
             .map(page -> page.thenApply(ignored -> System.nanoTime()))
             .toList();
     long startNs = System.nanoTime();

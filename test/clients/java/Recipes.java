@@ -170,10 +170,10 @@ public abstract class Recipes {
     Counter inbox = Counter.key("sync");
     var older = client.reserve(inbox);
     client.write(inbox, seq -> save(inbox, "id", seq, "first"));
-    String cursor = feed.sync("sync", null, WAIT).cursor();
+    String resume = feed.sync("sync", null, WAIT).resume();
     save(inbox, "id", older.seq(), "edited");
     older.settle();
-    String rows = feed.sync("sync", cursor, WAIT).rows().toString();
+    String rows = feed.sync("sync", resume, WAIT).rows().toString();
     System.out.println("missed by sync: " + (rows.contains("edited") ? 0 : 1));
     System.out.println(
         "mark: " + jdbc.queryForObject("SELECT mark FROM seqsvr_mark.marks_inboxes", Long.class));

@@ -2,7 +2,7 @@
 import { createInterface } from 'node:readline';
 import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
-import { SeqClient } from '../../../src/client/client.ts';
+import { type Page, SeqClient } from '../../../src/client/client.ts';
 
 const CALLER_COUNT = 64;
 const SELECT = 'SELECT seq, sent FROM messages WHERE inbox = $1 AND seq > $2 ORDER BY seq LIMIT $3';
@@ -17,12 +17,12 @@ const feed = client.feed<{ seq: string; sent: number }>({
   read,
   raiseMarks: async (batch) => (await query('raise', 'CALL seqsvr_mark.try_raise_inboxes($1)', [batch]))[0].marks,
 });
-const POLLS: Record<string, (inbox: string, cursor: string) => Promise<unknown>> = {
-  feed: (inbox, cursor) => feed.sync(inbox, cursor),
-  sql: (inbox, cursor) => read(inbox, cursor, 500),
-  batches: readInBatch,
+const POLLS: Record<string, (inbox: string, last: Page<unknown>) => Promise<unknown>> = {
+  feed: (inbox, { resume }) => feed.sync(inbox, resume),
+  sql: (inbox, { cursor }) => read(inbox, cursor, 500),
+  batches: (inbox, { cursor }) => readInBatch(inbox, cursor),
 };
-let cursors: string[];
+let pages: Page<unknown>[];
 let statementCount = 0;
 let delaysMs: number[] = [];
 let batch: { inboxes: string[]; afters: string[]; rows: Promise<{ place: string }[]> } | undefined;
@@ -67,16 +67,14 @@ async function collect(count: number): Promise<number[]> {
 }
 
 async function poll(way: string, prefix: string, inboxCount: number, forMs: number): Promise<number[]> {
-  cursors ??= await Promise.all(
-    Array.from({ length: inboxCount }, async (_, at) => (await feed.sync(prefix + at)).cursor),
-  );
+  pages ??= await Promise.all(Array.from({ length: inboxCount }, (_, at) => feed.sync(prefix + at)));
   const startMs = performance.now();
   let pollCount = 0;
   statementCount = 0;
   const pollInTurn = async () => {
     while (performance.now() < startMs + forMs) {
       const at = pollCount++ % inboxCount;
-      await POLLS[way]!(prefix + at, cursors[at]!);
+      await POLLS[way]!(prefix + at, pages[at]!);
     }
   };
   await Promise.all(Array.from({ length: CALLER_COUNT }, pollInTurn));
@@ -85,8 +83,8 @@ async function poll(way: string, prefix: string, inboxCount: number, forMs: numb
 
 async function rush(prefix: string, syncCount: number): Promise<number[]> {
   const syncs = Array.from({ length: syncCount }, (_, count) => {
-    const at = count % cursors.length;
-    return feed.sync(prefix + at, cursors[at]).then(() => performance.now());
+    const at = count % pages.length;
+    return feed.sync(prefix + at, pages[at]!.resume).then(() => performance.now());
   });
   const startMs = performance.now();
   await client.key('other').write(() => undefined);

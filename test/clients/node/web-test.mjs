@@ -13,8 +13,9 @@ test("writes and syncs with jsdom's signals and with Node's", async () => {
     const { signal } = controller;
     const write = () => client.key('é').write((seq) => void rows.push({ seq }), { signal });
     const cursor = String(await client.transaction((run) => run(), write));
-    expect((await feed.follow('é', 0, { signal }).next()).value.cursor).toBe(cursor);
-    const waiting = feed.sync('é', cursor, { waitMs: 60_000, signal });
+    const { value: page } = await feed.follow('é', 0, { signal }).next();
+    expect(page.cursor).toBe(cursor);
+    const waiting = feed.sync('é', page.resume, { waitMs: 60_000, signal });
     controller.abort();
     await expect(waiting).rejects.toMatchObject({ code: 'ABORTED' });
   }

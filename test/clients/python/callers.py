@@ -36,11 +36,13 @@ def indexes_until(end: float) -> Iterator[int]:
 
 
 def call_of(client: object, plain: object, cursors: list[int], nothing: Callable) -> Callable:
+    # The previous release's library runs this too, so each resume has no suffix.
+    resumes = [f"r{cursor}" for cursor in cursors]
     feed = client.feed(nothing)
     return {
         "next": client.next,
         "write": lambda at: client.write(KEYS[at], nothing),
-        "poll": lambda at: feed.sync(KEYS[at], cursors[at]),
+        "poll": lambda at: feed.sync(KEYS[at], resumes[at]),
         "redis-py": lambda at: plain.incr(KEYS[at]),
     }[LOAD]
 

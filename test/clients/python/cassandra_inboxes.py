@@ -47,17 +47,17 @@ def ids_of(writer: int) -> list[str]:
 
 class Device:
     def __init__(self, inbox: str) -> None:
-        self.inbox, self.cursor, self.last = inbox, "0", float("inf")
+        self.inbox, self.resume, self.last = inbox, "0", float("inf")
 
     def is_behind(self) -> bool:
-        return int(self.cursor) < self.last
+        return int(seqsvr.position_of(self.resume)) < self.last
 
     def apply(self, page: seqsvr.Page) -> None:
         for row in page.rows:
             sys.stdout.write(f"{self.inbox} {row.id} {row.seq}\n")
             if row.id == "last":
                 self.last = row.seq
-        self.cursor = page.cursor
+        self.resume = page.resume
 
 
 def run_blocking(client: seqsvr.Client) -> None:
@@ -65,7 +65,7 @@ def run_blocking(client: seqsvr.Client) -> None:
 
     def sync(device: Device) -> None:
         while device.is_behind():
-            device.apply(feed.sync(device.inbox, device.cursor, WAIT_S))
+            device.apply(feed.sync(device.inbox, device.resume, WAIT_S))
 
     def send(ids: list[str]) -> None:
         for id in ids:
@@ -88,7 +88,7 @@ async def run_async(client: seqsvr.asyncio.Client) -> None:
 
     async def sync(device: Device) -> None:
         while device.is_behind():
-            device.apply(await feed.sync(device.inbox, device.cursor, WAIT_S))
+            device.apply(await feed.sync(device.inbox, device.resume, WAIT_S))
 
     async def send(ids: list[str]) -> None:
         for id in ids:

@@ -32,6 +32,7 @@ class Load:
         self.keys = [f"{prefix}{at}" for at in range(COUNTER_COUNT)]
         self.channels = self.keys[:caller_count] if feature == "follow" else []
         self.lasts: dict[str, int] = {}
+        self.resumes: dict[str, str] = {}
 
     def rows_after(self, id: str, after: int, _limit: int) -> list[dict[str, int]]:
         seq = self.lasts.get(id, 0)
@@ -39,20 +40,21 @@ class Load:
 
     def store_all(self, seqs: list[int]) -> None:
         self.lasts.update(zip(self.keys, seqs, strict=True))
+        self.resumes.update({key: seqsvr.resume_at(seq) for key, seq in self.lasts.items()})
 
     def slice_at(self, at: int) -> list[str]:
         first = at % (COUNTER_COUNT - self.size + 1)
         return self.keys[first : first + self.size]
 
     def single_call(self, feed: object, store: Callable) -> Callable[[int], object]:
-        client, keys, lasts = self.client, self.keys, self.lasts
+        client, keys, resumes = self.client, self.keys, self.resumes
         return {
             "next": lambda at: client.next(keys[at]),
             "nextRange": lambda at: client.next_range(keys[at], self.size),
             "write": lambda at: client.write(keys[at], store),
             "writeMany": lambda at: client.write_many(self.slice_at(at), store),
-            "sync": lambda at: feed.sync(keys[at], 0 if self.size else lasts[keys[at]]),
-            "syncMany": lambda at: feed.sync_many({key: lasts[key] for key in self.slice_at(at)}),
+            "sync": lambda at: feed.sync(keys[at], 0 if self.size else resumes[keys[at]]),
+            "syncMany": lambda at: feed.sync_many({id: resumes[id] for id in self.slice_at(at)}),
         }.get(self.feature)
 
     def check(self, result: object) -> None:

@@ -34,7 +34,7 @@ IDLE_CPU_MAX_S = 0.05
 # Threads can append to a list without a lock.
 statements: list[None] = []
 delays_ms: list[float] = []
-cursors: list[str] = []
+pages: list[seqsvr.Page] = []
 
 
 class Device:
@@ -48,7 +48,7 @@ class Device:
 
 
 class Polls:
-    """Hands out inboxes and their cursors to any number of callers, until the time is over."""
+    """Hands out inboxes and their last pages to any number of callers, until the time is over."""
 
     def __init__(self, prefix: str, for_ms: int) -> None:
         statements.clear()
@@ -57,10 +57,10 @@ class Polls:
         self._end = self._started_at + for_ms / 1000
         self._numbers = itertools.count()
 
-    def __iter__(self) -> Iterator[tuple[str, str]]:
+    def __iter__(self) -> Iterator[tuple[str, seqsvr.Page]]:
         while time.monotonic() < self._end:
-            at = next(self._numbers) % len(cursors)
-            yield f"{self._prefix}{at}", cursors[at]
+            at = next(self._numbers) % len(pages)
+            yield f"{self._prefix}{at}", pages[at]
 
     def result(self) -> list[float]:
         return [next(self._numbers), len(statements), 1000 * (time.monotonic() - self._started_at)]
@@ -77,15 +77,15 @@ class Blocking:
 
     def poll(self, way: str, prefix: str, inbox_count: int, for_ms: int) -> list[float]:
         def poll_in_turn(_: int) -> None:
-            for inbox, cursor in polls:
+            for inbox, page in polls:
                 if way == "feed":
-                    self._feed.sync(inbox, cursor)
+                    self._feed.sync(inbox, page.resume)
                 else:
-                    self._read(inbox, int(cursor), 500)
+                    self._read(inbox, int(page.cursor), 500)
 
         with ThreadPoolExecutor(THREAD_COUNT) as threads:
-            inboxes = [f"{prefix}{at}" for at in range(len(cursors), inbox_count)]
-            cursors.extend(page.cursor for page in threads.map(self._feed.sync, inboxes))
+            inboxes = [f"{prefix}{at}" for at in range(len(pages), inbox_count)]
+            pages.extend(threads.map(self._feed.sync, inboxes))
             polls = Polls(prefix, for_ms)
             list(threads.map(poll_in_turn, range(THREAD_COUNT)))
         return polls.result()
@@ -93,12 +93,12 @@ class Blocking:
     def rush(self, prefix: str, sync_count: int) -> list[float]:
         def sync(at: int) -> float:
             begin.wait()
-            self._feed.sync(f"{prefix}{at}", cursors[at])
+            self._feed.sync(f"{prefix}{at}", pages[at].resume)
             return time.monotonic()
 
         begin = threading.Event()
         with ThreadPoolExecutor(RUSH_THREAD_COUNT) as threads:
-            ends = threads.map(sync, [count % len(cursors) for count in range(sync_count)])
+            ends = threads.map(sync, [count % len(pages) for count in range(sync_count)])
             begin.set()
             first = next(ends)
             started_at = time.monotonic()
@@ -129,26 +129,26 @@ class Async:
 
     async def poll(self, way: str, prefix: str, inbox_count: int, for_ms: int) -> list[float]:
         async def poll_in_turn() -> None:
-            for inbox, cursor in polls:
+            for inbox, page in polls:
                 if way == "feed":
-                    await self._feed.sync(inbox, cursor)
+                    await self._feed.sync(inbox, page.resume)
                 else:
-                    await self._read(inbox, int(cursor), 500)
+                    await self._read(inbox, int(page.cursor), 500)
 
-        for first in range(len(cursors), inbox_count, TASK_COUNT):
+        for first in range(len(pages), inbox_count, TASK_COUNT):
             numbers = range(first, min(first + TASK_COUNT, inbox_count))
-            pages = await asyncio.gather(*(self._feed.sync(f"{prefix}{at}") for at in numbers))
-            cursors.extend(page.cursor for page in pages)
+            syncs = [self._feed.sync(f"{prefix}{at}") for at in numbers]
+            pages.extend(await asyncio.gather(*syncs))
         polls = Polls(prefix, for_ms)
         await asyncio.gather(*(poll_in_turn() for _ in range(TASK_COUNT)))
         return polls.result()
 
     async def rush(self, prefix: str, sync_count: int) -> list[float]:
         async def sync(at: int) -> float:
-            await self._feed.sync(f"{prefix}{at}", cursors[at])
+            await self._feed.sync(f"{prefix}{at}", pages[at].resume)
             return time.monotonic()
 
-        ends = asyncio.gather(*(sync(count % len(cursors)) for count in range(sync_count)))
+        ends = asyncio.gather(*(sync(count % len(pages)) for count in range(sync_count)))
         await asyncio.sleep(0)  # Each sync begins now.
         started_at = time.monotonic()
         await self._client.write("other", lambda _: asyncio.sleep(0))

@@ -9,7 +9,8 @@ const SEQ_MAX = 2n ** 63n - 1n;
 const SELECT = 'SELECT * FROM messages WHERE inbox = $1 AND seq > $2 ORDER BY seq LIMIT $3';
 
 const feed = client.feed({ read: async (...values) => (await pool.query<Message>(SELECT, values)).rows });
-const toJson = ({ rows, cursor, more }: Page<Message>) => JSON.stringify({ upTo: cursor, more, messages: rows });
+const toJson = ({ rows, cursor, resume, more }: Page<Message>) =>
+  JSON.stringify({ upTo: cursor, resume, more, messages: rows });
 
 // oxlint-disable-next-line no-async-endpoint-handlers -- Express 5 handles rejected promises.
 application.post('/inboxes/:user/messages', async (request, response) => {

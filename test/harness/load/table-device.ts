@@ -1,4 +1,4 @@
-import { type Counter, type Feed, type Page, SeqError } from '../../../src/client/client.ts';
+import { type Counter, type Feed, type Page, resumeAt, SeqError } from '../../../src/client/client.ts';
 import { outcomeOf, raise } from '../processes/mark-database.ts';
 import type { SqlPool } from '../processes/sql-pool.ts';
 import { pause } from '../until.ts';
@@ -15,6 +15,7 @@ export class Device {
   /** The body of each message, by id. */
   readonly messages = new Map<unknown, unknown>();
   cursor = 0n;
+  #resume = '0';
   readonly #pool: SqlPool;
 
   constructor(pool: SqlPool, inbox: string) {
@@ -33,17 +34,18 @@ export class Device {
       if (hasMark && !(await this.#raise(upTo, [...WRITER_IS_OPEN, ...alsoRetries], signal))) return;
       await this.#read();
       this.cursor = upTo;
+      this.#resume = resumeAt(upTo);
     }
   }
 
   async followFeed(feed: Feed<Message>, signal: AbortSignal): Promise<void> {
-    for await (const page of feed.follow(this.inbox, this.cursor, { signal })) this.#receive(page);
+    for await (const page of feed.follow(this.inbox, this.#resume, { signal })) this.#receive(page);
   }
 
   async poll(feed: Feed<Message>, signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
       try {
-        this.#receive(await feed.sync(this.inbox, this.cursor, { waitMs: LONG_POLL_MS, signal }));
+        this.#receive(await feed.sync(this.inbox, this.#resume, { waitMs: LONG_POLL_MS, signal }));
       } catch (error) {
         if (!signal.aborted && !(SeqError.is(error) && error.retryable)) throw error;
       }
@@ -53,15 +55,16 @@ export class Device {
   /** Syncs until the feed reports that it has no more pages. */
   async catchUp(feed: Feed<Message>): Promise<void> {
     for (let more = true; more;) {
-      const page = await feed.sync(this.inbox, this.cursor);
+      const page = await feed.sync(this.inbox, this.#resume);
       this.#receive(page);
       more = page.more;
     }
   }
 
-  #receive({ rows, cursor }: Page<Message>): void {
+  #receive({ rows, cursor, resume }: Page<Message>): void {
     for (const { id, body } of rows) this.messages.set(String(id), body);
     this.cursor = BigInt(cursor);
+    this.#resume = resume;
   }
 
   async #read(): Promise<void> {

@@ -60,11 +60,12 @@ func connect(load string) func(at int) {
 		Read: func(context.Context, string, int64, int) ([]int64, error) { return nil, nil },
 		Seq:  func(seq int64) int64 { return seq },
 	}))
-	cursors := make([]int64, inboxCount)
-	for at := range cursors {
-		cursors[at] = write(at)
+	// The previous release's library runs this too, so each resume has no suffix.
+	resumes := make([]string, inboxCount)
+	for at := range resumes {
+		resumes[at] = fmt.Sprint("r", write(at))
 	}
-	return func(at int) { must(feed.Sync(ctx, keys[at], cursors[at], 0)) }
+	return func(at int) { must(feed.Sync(ctx, keys[at], resumes[at], 0)) }
 }
 
 // callFor returns the number of calls.

@@ -73,7 +73,7 @@ func (l load) prepare(ctx context.Context) call {
 	if strings.HasPrefix(l.feature, "sync") {
 		for at, seq := range must(client.WriteMany(ctx, counters, nothing)) {
 			lasts[keys[at]].Store(seq)
-			cursors[at] = fmt.Sprint(seq)
+			cursors[at] = must(seqsvr.ResumeAt(seq))
 		}
 	}
 	firstOf := func(at int) int { return at % (counterCount - l.size + 1) }

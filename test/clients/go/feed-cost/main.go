@@ -33,6 +33,7 @@ var (
 	client     = seqsvr.New(redis.NewClient(must(redis.ParseURL(os.Getenv("SEQSVR_URL")))))
 	statements atomic.Int64
 	cursors    []int64
+	resumes    []string
 
 	feed = must(seqsvr.NewFeed(client, seqsvr.FeedOptions[string, message]{
 		Shared:     true,
@@ -117,18 +118,19 @@ func collect(count int) {
 
 func poll(way, prefix string, inboxCount int, duration time.Duration) {
 	if cursors == nil {
-		cursors = make([]int64, inboxCount)
+		cursors, resumes = make([]int64, inboxCount), make([]string, inboxCount)
 		callWhile(func(n int) bool { return n < inboxCount }, func(n int) {
-			cursors[n] = must(strconv.ParseInt(must(feed.Sync(ctx, fmt.Sprint(prefix, n), 0, 0)).Cursor, 10, 64))
+			page := must(feed.Sync(ctx, fmt.Sprint(prefix, n), 0, 0))
+			cursors[n], resumes[n] = must(strconv.ParseInt(page.Cursor, 10, 64)), page.Resume
 		})
 	}
 	statements.Store(0)
 	start := time.Now()
 	count := callWhile(func(int) bool { return time.Since(start) < duration }, func(n int) {
-		if inbox, cursor := fmt.Sprint(prefix, n%inboxCount), cursors[n%inboxCount]; way == "feed" {
-			must(feed.Sync(ctx, inbox, cursor, 0))
+		if inbox := fmt.Sprint(prefix, n%inboxCount); way == "feed" {
+			must(feed.Sync(ctx, inbox, resumes[n%inboxCount], 0))
 		} else {
-			must(read(ctx, inbox, cursor, 500))
+			must(read(ctx, inbox, cursors[n%inboxCount], 500))
 		}
 	})
 	fmt.Println(count, statements.Load(), time.Since(start).Milliseconds())
@@ -142,7 +144,7 @@ func rush(prefix string, syncCount int) {
 		running.Go(func() {
 			<-begin
 			queued.Done()
-			must(feed.Sync(ctx, fmt.Sprint(prefix, n%len(cursors)), cursors[n%len(cursors)], 0))
+			must(feed.Sync(ctx, fmt.Sprint(prefix, n%len(resumes)), resumes[n%len(resumes)], 0))
 			ends[n] = time.Now()
 		})
 	}

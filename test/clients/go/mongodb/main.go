@@ -80,15 +80,15 @@ func read(ctx context.Context, inbox string, after int64, limit int) (rows []mes
 }
 
 func syncUntilLast(feed *seqsvr.Feed[string, message], inbox string) {
-	for cursor, last := "0", int64(0); last == 0 || must(strconv.ParseInt(cursor, 10, 64)) < last; {
-		page := must(feed.Sync(ctx, inbox, cursor, 20*time.Second))
+	page := seqsvr.Page[message]{Resume: "0"}
+	for last := int64(0); last == 0 || must(strconv.ParseInt(page.Cursor, 10, 64)) < last; {
+		page = must(feed.Sync(ctx, inbox, page.Resume, 20*time.Second))
 		for _, row := range page.Rows {
 			fmt.Println(inbox, row.ID, row.Seq)
 			if row.ID == "last" {
 				last = row.Seq
 			}
 		}
-		cursor = page.Cursor
 	}
 }
 

@@ -18,7 +18,7 @@ with client.transaction(engine.begin()) as connection:
 page = feed.sync(inbox, None)
 
 command.upgrade(config, "head")
-page = feed.sync(inbox, page.cursor)
+page = feed.sync(inbox, page.resume)
 print("languages:", *(row.language for row in page.rows))
 
 
@@ -32,5 +32,5 @@ print("retryable:", *(is_retryable(rejection_of(it)) for it in ("language = 'de'
 # This stands for a test that never commits. The raise has used the same pooled connection.
 with engine.connect() as connection:
     send(connection, inbox, "uncommitted")
-    in_test = client.feed(partial(read_on, connection)).sync(inbox, page.cursor)
-print("rows in and after a test:", len(in_test.rows), len(feed.sync(inbox, page.cursor).rows))
+    in_test = client.feed(partial(read_on, connection)).sync(inbox, page.resume)
+print("rows in and after a test:", len(in_test.rows), len(feed.sync(inbox, page.resume).rows))

@@ -19,11 +19,11 @@ for _ in range(3):
 page = feed.sync(inbox, None)
 
 call_command("migrate", verbosity=0)
-page = feed.sync(inbox, page.cursor)
+page = feed.sync(inbox, page.resume)
 print("languages:", *(row["language"] for row in page.rows))
 late = error_of(lambda: Message.objects.update(language="de"))
 moved = error_of(lambda: Message.objects.update(inbox="other"))
 print("retryable:", is_retryable(late), is_retryable(moved))
 
 recipe("user.delete()", update_synced=update_synced, Message=Message, user=user)
-print("senders:", *(row["sender_id"] for row in feed.sync(inbox, page.cursor).rows))
+print("senders:", *(row["sender_id"] for row in feed.sync(inbox, page.resume).rows))

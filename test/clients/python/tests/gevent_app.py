@@ -42,8 +42,8 @@ def app(request, start_response):
     reader = follower.add(inbox, seq - 1, ranges.put)
     up_to = ranges.get().up_to
     follower.remove(reader)
-    pages = queue.Queue()
-    with feed.follow(inbox, seq - 1, pages.put):
-        assert pages.get().cursor == feed.sync(inbox, seq - 1, wait_s=30).cursor == str(up_to)
+    pages, resume = queue.Queue(), seqsvr.resume_at(seq - 1)
+    with feed.follow(inbox, resume, pages.put):
+        assert pages.get().cursor == feed.sync(inbox, resume, wait_s=30).cursor == str(up_to)
     start_response("200 OK", [])
     return [str(up_to).encode()]

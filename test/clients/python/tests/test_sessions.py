@@ -49,7 +49,7 @@ def read_with(db):
 
 @pytest.mark.parametrize("scope", [None, threading.get_ident])
 def test_shared_read_keeps_no_snapshot_or_connection_of_a_scoped_session(engine, scope):
-    inbox, cursor = uuid.uuid4().hex, "0"
+    inbox, resume = uuid.uuid4().hex, "0"
 
     def store(seq):
         with engine.begin() as connection:
@@ -59,8 +59,8 @@ def test_shared_read_keeps_no_snapshot_or_connection_of_a_scoped_session(engine,
         feed = client.feed(read_with(scoped_session(sessionmaker(engine), scope)), shared=True)
         for _ in range(20):
             seq = client.write(inbox, store)
-            page = feed.sync(inbox, cursor)
-            cursor = page.cursor
+            page = feed.sync(inbox, resume)
+            resume = page.resume
             assert [row.seq for row in page.rows] == [seq], os.environ["MISSED_MESSAGE"]
         assert engine.pool.checkedout() == 0
 
