@@ -2,7 +2,7 @@ import { invalid, show } from '../../base/errors.ts';
 import type { Target } from '../../client/routing/table.ts';
 import { parseUid, SEQ_MAX } from '../../model/ids.ts';
 import { checkKeyBytes } from '../../model/keys.ts';
-import type { Words } from './parser.ts';
+import type { Words } from './words.ts';
 
 /** Java's serialization begins with these bytes. Spring's RedisTemplate writes keys in it by default. */
 const JAVA_MAGIC = '\xac\xed';

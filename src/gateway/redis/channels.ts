@@ -7,8 +7,9 @@ import type { StartObstacle } from '../../rpc/server/service.ts';
 import type { Backend, GatewayCall } from '../backend.ts';
 import { requireBackend } from '../port.ts';
 import { keyOf } from './arguments.ts';
-import { CHANNELS_PER_PART, type Words } from './parser.ts';
+import { CHANNELS_PER_PART } from './parser.ts';
 import { bulk, bulkBytes, errorText, integer, type Reply } from './reply.ts';
+import type { Words } from './words.ts';
 
 const CHANNEL = /^(stable|early)(\+recent)?:(key|uid):/;
 /** StackExchange.Redis subscribes to this channel when it connects. */

@@ -1,7 +1,8 @@
 import { SeqError } from '../../base/errors.ts';
+import { BATCH_COMMAND } from './batch.ts';
 import { COUNTER_COMMANDS } from './counter-commands.ts';
 import { info, REDIS_VERSION } from './info.ts';
-import type { Words } from './parser.ts';
+import type { Words } from './words.ts';
 import { RECORD_COMMANDS } from './record-commands.ts';
 import { array, bulk, bulkBytes, errorLine, integer, OK, type Reply } from './reply.ts';
 import { unknown } from './refusals.ts';
@@ -50,7 +51,7 @@ const HANDSHAKE_COMMANDS: Readonly<Record<string, RedisCommand>> = {
 
 /** All commands, by their name in upper case. The connection itself handles MULTI, EXEC, DISCARD, RESET and QUIT. */
 export const COMMANDS: ReadonlyMap<string, RedisCommand> = new Map(
-  Object.entries({ ...HANDSHAKE_COMMANDS, ...COUNTER_COMMANDS, ...RECORD_COMMANDS }),
+  Object.entries({ ...HANDSHAKE_COMMANDS, ...COUNTER_COMMANDS, ...RECORD_COMMANDS, 'SEQ.BATCH': BATCH_COMMAND }),
 );
 
 function ping(words: Words, { version, channels }: Session): Reply {

@@ -11,7 +11,6 @@ import { certificateOf } from '../../rpc/auth/tls.ts';
 import { peerOf, type Served } from '../../rpc/server/listener.ts';
 import { type BudgetHost, BUDGETS } from '../budget.ts';
 import { requireBackend, type Unreadiness, unreadinessOf, unreadyError } from '../port.ts';
-import type { ChannelHost } from './channels.ts';
 import { COMMANDS } from './commands.ts';
 import { exceptionOf } from './counter-commands.ts';
 import type { RedisLimits } from './limits.ts';
@@ -20,7 +19,7 @@ import { CommandParser, type Form } from './parser.ts';
 import { Pipeline, type PipelineHost } from './pipeline.ts';
 import { rejectionOf } from './refusals.ts';
 import { errorLine, errorReply, OK, REFUSED, type Reply } from './reply.ts';
-import { type RedisCommand, Session, type SessionHost } from './session.ts';
+import { type RedisCommand, Session, type SessionConnection, type SessionHost } from './session.ts';
 
 /** After commands with this many words, a connection lets the others have their turn. */
 const WORDS_PER_TURN_MAX = 1_000;
@@ -28,6 +27,8 @@ const WORDS_PER_TURN_MAX = 1_000;
 const WORDS_PER_CHANNEL = 4;
 /** A long command costs one more word for each so many bytes. */
 const BYTES_PER_WORD = 256;
+/** The one argument of a batch packs words of about this size. */
+const BYTES_PER_PACKED_WORD = 8;
 /** What a subscribed connection may send in RESP2, where a client cannot tell other replies from messages. */
 const SUBSCRIBER_COMMANDS = new Set(['SUBSCRIBE', 'UNSUBSCRIBE', 'PUNSUBSCRIBE', 'PING', 'QUIT', 'RESET']);
 /** What balancers ask, inline, to learn whether a server should get calls. */
@@ -66,7 +67,7 @@ export interface ConnectionHost extends SessionHost, BudgetHost {
  * Serves one client. It reads commands only while their calls and replies fit the limits, so TCP slows a client that
  * is further ahead. Only its own calls and writes can stop a connection, and their end wakes it.
  */
-export class RedisConnection implements Served, PipelineHost, ChannelHost {
+export class RedisConnection implements Served, PipelineHost, SessionConnection {
   readonly #socket: Socket;
   readonly #host: ConnectionHost;
   readonly #parser = new CommandParser();
@@ -207,6 +208,11 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
   #emptyClaim(): RoomClaim {
     const { operations, stalledOperations } = this.#host.usage;
     return new RoomClaim({ active: operations.roomOf(this.#holder), aside: stalledOperations.roomOf(this.#holder) }, 0);
+  }
+
+  onBatch(callCount: number): void {
+    // The batch itself was counted as one command.
+    this.#host.stats.commandCount += callCount - 1;
   }
 
   onChannels(count: number): void {
@@ -359,7 +365,8 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
   /** What the last command counts towards WORDS_PER_TURN_MAX. */
   get #wordCount(): number {
     const parser = this.#parser;
-    const forSize = Math.floor((parser.to(parser.count - 1) - parser.from(0)) / BYTES_PER_WORD);
+    const bytesPerWord = this.#last?.name === 'SEQ.BATCH' ? BYTES_PER_PACKED_WORD : BYTES_PER_WORD;
+    const forSize = Math.floor((parser.to(parser.count - 1) - parser.from(0)) / bytesPerWord);
     return forSize + Math.max(2, parser.count) * (this.#last?.name === 'SUBSCRIBE' ? WORDS_PER_CHANNEL : 1);
   }
 

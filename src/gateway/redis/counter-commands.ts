@@ -10,20 +10,33 @@ import {
   type Results,
 } from '../../model/operation.ts';
 import { checkKeyAt, keyAt, targetAt, wholeAt } from './arguments.ts';
-import type { Words } from './parser.ts';
+import type { Words } from './words.ts';
 import type { RedisCall } from './pipeline.ts';
 import { array, bulk, integer, type Reply } from './reply.ts';
 import type { RedisCommand, Session, SessionHost } from './session.ts';
 
 const COUNT_RANGE = { min: 1n, max: BigInt(RANGE_COUNT_MAX) };
 
+interface KeyIncrement {
+  /** The index of the key among the words. */
+  readonly at: number;
+  readonly count: number;
+  readonly encode: (last: number | bigint) => Reply;
+  readonly now: Instant;
+}
+
 /** The commands on one counter. SEQ.* replies hold numbers as strings, which no client rounds. */
 export const COUNTER_COMMANDS: Readonly<Record<string, RedisCommand>> = {
-  INCR: { usage: 'key', arity: [1, 1], run: (words, session, now) => increment(words, session, { count: 1, now }) },
+  INCR: {
+    usage: 'key',
+    arity: [1, 1],
+    run: (words, session, now) => increment(words, session, { at: 1, count: 1, encode: session.encodeInteger, now }),
+  },
   INCRBY: {
     usage: 'key count',
     arity: [2, 2],
-    run: (words, session, now) => increment(words, session, { count: countAt(words, 2), now }),
+    run: (words, session, now) =>
+      increment(words, session, { at: 1, count: countAt(words, 2), encode: session.encodeInteger, now }),
   },
   SETNX: { usage: 'key number', arity: [2, 2], run: (words, session) => seed(words, session, integer(0)) },
   'SEQ.NEXT': { usage: 'KEY|UID name [COUNT count] [FLOOR number] [STRICT]', arity: [2, 7], run: next },
@@ -96,24 +109,22 @@ function answering(answer: number, names: string, syntax: Omit<RedisCommand, 'ru
 }
 
 /** On the key's owner, this creates no string for the key, no bigint and no promise. */
-function increment(
-  words: Words,
-  session: Session,
-  { count, now }: { readonly count: number; readonly now: Instant },
-): Reply | RedisCall {
-  checkKeyAt(words, 1);
-  const { local } = session.admit('next', costOf({ type: 'next', count }), () => [keyAt(words, 1)]);
-  const { pipeline, encodeInteger } = session;
-  const key = pipeline.depth === 0 ? undefined : keyAt(words, 1);
+function increment(words: Words, session: Session, { at, count, encode, now }: KeyIncrement): Reply | RedisCall {
+  checkKeyAt(words, at);
+  const { local } = session.admit('next', costOf({ type: 'next', count }), () => [keyAt(words, at)]);
+  const { pipeline } = session;
+  const key = pipeline.depth === 0 ? undefined : keyAt(words, at);
   const isBusy = key !== undefined && pipeline.isBusy(key);
   const last = isBusy
     ? undefined
-    : local?.takeKey({ bytes: words.bytes, from: words.from(1), to: words.to(1) }, count, now);
-  return last === undefined ? { target: key ?? keyAt(words, 1), count, encode: encodeInteger } : encodeInteger(last);
+    : local?.takeKey({ bytes: words.bytes, from: words.from(at), to: words.to(at) }, count, now);
+  return last === undefined ? { target: key ?? keyAt(words, at), count, encode } : encode(last);
 }
 
 function next(words: Words, session: Session, now: Instant): Reply | RedisCall {
   const { count, floor, strict } = optionsOf(words, ['COUNT', 'FLOOR', 'STRICT']);
+  if (!strict && floor === 0n && words.isKeyword(1, 'KEY'))
+    return increment(words, session, { at: 2, count, encode: bulk, now });
   const target = targetAt(words, 1);
   const operation = { type: 'next', counter: target, count, floor } as const;
   if (strict || floor > 0n) return callOf(operation, session, { encode: ({ last }) => bulk(last), strict });

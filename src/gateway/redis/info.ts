@@ -1,7 +1,7 @@
 import { type NodeIdentity, nodeIdentityOf } from '../../model/identity.ts';
 import { NO_FOUNDING_ID } from '../../model/sets.ts';
 import { unreadinessOf } from '../port.ts';
-import type { Words } from './parser.ts';
+import type { Words } from './words.ts';
 import { bulk, type Reply } from './reply.ts';
 import type { Session } from './session.ts';
 

@@ -8,6 +8,12 @@ const MIB = 1024 * KIB;
 export interface RedisLimits extends ListenerLimits, DrainLimits {
   /** How long a command waits for an owner. It outlasts a takeover, and is below the 5 s that most clients allow. */
   readonly holdMs: number;
+  /** How long a batch waits for its slowest call. It covers a forwarded call, even to an owner in another zone. */
+  readonly batchWaitMs: number;
+  /** Operations that have outlasted their batch. Callers have shares of it, beyond which a batch waits for them. */
+  readonly parkedMax: number;
+  /** How long such an operation is kept for its caller. */
+  readonly parkedKeptMs: number;
   /** Commands of one connection that wait for their reply. */
   readonly pipelineDepthMax: number;
   /** Operations in flight over all connections. Above its share, a connection may still have one command in flight. */
@@ -43,6 +49,9 @@ export const REDIS_LIMITS: RedisLimits = {
   // Several Redis clients report a closed connection to their caller, and never connect again.
   ageMaxMs: Number.POSITIVE_INFINITY,
   holdMs: 4_500,
+  batchWaitMs: 50,
+  parkedMax: 32_768,
+  parkedKeptMs: 10_000,
   pipelineDepthMax: 1_024,
   inFlightMax: 8_192,
   freeBytesPerConnection: 16 * KIB,

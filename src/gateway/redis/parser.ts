@@ -1,4 +1,5 @@
 import { SeqError } from '../../base/errors.ts';
+import { NO_BYTES, Words } from './words.ts';
 
 /** The size of one command. The largest valid one settles 1,000 keys of 512 bytes. */
 export const COMMAND_BYTES_MAX = 1024 * 1024;
@@ -11,11 +12,8 @@ export const WORDS_MAX = 4_096;
 export const CHANNELS_PER_PART = 1_000;
 
 const [CR, LF, DOLLAR, STAR, ZERO] = [0x0d, 0x0a, 0x24, 0x2a, 0x30];
-const LOWER_CASE_BIT = 0x20;
 const LENGTH_DIGITS_MAX = 10;
-const KEYWORD_BYTES_MAX = 32;
 const INCOMPLETE = -1;
-const NO_BYTES = Buffer.alloc(0);
 /** The commands that may come as a line of text, as health checks send them. None of them changes a counter. */
 const INLINE_NAMES = 'PING ECHO AUTH HELLO SELECT CLIENT INFO ROLE COMMAND CONFIG RESET QUIT SEQ.CURRENT'.split(' ');
 export const INLINE_BYTES_MAX = 1_024;
@@ -24,30 +22,11 @@ const INLINE_WORD = /"([^"]*)"|'([^']*)'|[^ \t\r]+/g;
 /** How a command was sent: as an array of bulk strings, or as a line of text. */
 export type Form = 'array' | 'inline';
 
-/** A complete command: its name and its arguments. It is valid only until the parser is used again. */
-export interface Words {
-  readonly count: number;
-  readonly bytes: Buffer;
-  /** Where a word begins and ends in `bytes`. */
-  from(index: number): number;
-  to(index: number): number;
-  /** A word with one character for each byte, or '' if the command is shorter. */
-  text(index: number): string;
-  /** A word in upper case. It is '' if the word is too long for a name or an option. */
-  keyword(index: number): string;
-  /** Whether a word equals `text`. It allocates nothing. */
-  is(index: number, text: string): boolean;
-  /** Whether a word equals `keyword`, which has only the letters A to Z, in any letter case. It allocates nothing. */
-  isKeyword(index: number, keyword: string): boolean;
-}
-
 /**
  * Splits a client's bytes into commands, which are arrays of bulk strings in both RESP2 and RESP3. It copies only the
  * commands that span chunks, and its work is linear in the input, however that is cut.
  */
-export class CommandParser implements Words {
-  bytes: Buffer = NO_BYTES;
-  count = 0;
+export class CommandParser extends Words {
   /** The current command begins at `#start` and is parsed up to `#at`. The input ends at `#end`. */
   #start = 0;
   #at = 0;
@@ -80,29 +59,6 @@ export class CommandParser implements Words {
 
   to(index: number): number {
     return this.#start + (this.#bounds[2 * index + 1] ?? 0);
-  }
-
-  text(index: number): string {
-    return index < this.count ? this.bytes.toString('latin1', this.from(index), this.to(index)) : '';
-  }
-
-  keyword(index: number): string {
-    return this.to(index) - this.from(index) > KEYWORD_BYTES_MAX ? '' : this.text(index).toUpperCase();
-  }
-
-  is(index: number, text: string): boolean {
-    const from = this.from(index);
-    if (index >= this.count || this.to(index) - from !== text.length) return false;
-    for (let at = 0; at < text.length; at++) if (this.bytes[from + at] !== text.charCodeAt(at)) return false;
-    return true;
-  }
-
-  isKeyword(index: number, keyword: string): boolean {
-    const from = this.from(index);
-    if (index >= this.count || this.to(index) - from !== keyword.length) return false;
-    for (let at = 0; at < keyword.length; at++)
-      if (((this.bytes[from + at] ?? 0) & ~LOWER_CASE_BIT) !== keyword.charCodeAt(at)) return false;
-    return true;
   }
 
   /** Appends input. */

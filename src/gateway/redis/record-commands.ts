@@ -15,7 +15,7 @@ import type { Poll } from '../../service/long-poll.ts';
 import type { Backend, GatewayCall } from '../backend.ts';
 import { GatewayPoll } from '../polls.ts';
 import { targetAt, wholeAt } from './arguments.ts';
-import type { Words } from './parser.ts';
+import type { Words } from './words.ts';
 import type { RedisCall } from './pipeline.ts';
 import { array, bulk, errorReply, OK, REFUSED, type Reply } from './reply.ts';
 import type { RedisCommand, Session } from './session.ts';

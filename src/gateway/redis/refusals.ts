@@ -1,6 +1,6 @@
 import { show } from '../../base/errors.ts';
 import { setsExpiry } from './counter-commands.ts';
-import type { Words } from './parser.ts';
+import type { Words } from './words.ts';
 import { errorLine, REFUSED, type Reply } from './reply.ts';
 import type { RedisCommand } from './session.ts';
 

@@ -24,7 +24,7 @@ export function integer(value: number | bigint): Reply {
 }
 
 /** Encodes text as UTF-8, or a number in decimal. */
-export function bulk(value: string | bigint): Reply {
+export function bulk(value: string | number | bigint): Reply {
   return bulkBytes(typeof value === 'string' ? bytesOf(value) : String(value));
 }
 

@@ -11,6 +11,7 @@ import type { Gateway } from '../port.ts';
 import { GatewayDrain } from '../drain.ts';
 import { type CommandStats, type ConnectionHost, RedisConnection } from './connection.ts';
 import { REDIS_LIMITS, type RedisLimits } from './limits.ts';
+import { ParkedCalls } from './parked-calls.ts';
 
 export interface RedisGatewayOptions
   extends PortOptions,
@@ -49,6 +50,7 @@ export class RedisGateway implements Gateway {
       ignoresExpire,
       whyNotStarted: options.whyNotStarted,
       queue: new FairQueue({ nowMs: () => clock.nowMs(), defer: nextTurn }, { msPerTurn: limits.msPerTurn }),
+      parked: new ParkedCalls(clock, limits),
       drain: new GatewayDrain(clock, limits),
       stats: { commandCount: 0, channelCount: 0, failedCounts: new Map(), brokenCount: 0, lateCount: 0 },
       usage: {
@@ -70,6 +72,7 @@ export class RedisGateway implements Gateway {
     await gateway.#listener.listen();
     gateway.#stopChecks = every(options.clock, gateway.#host.limits.lateCheckEveryMs, () => {
       for (const connection of gateway.#connections) connection.check();
+      gateway.#host.parked.dropExpired();
     });
     return gateway;
   }

@@ -1,5 +1,5 @@
 import { Canceller } from '../../base/cancellation.ts';
-import type { Instant } from '../../base/clock.ts';
+import type { Clock, Instant } from '../../base/clock.ts';
 import { SeqError } from '../../base/errors.ts';
 import type { Target } from '../../client/routing/table.ts';
 import { type Cost, type OperationOf, OPERATIONS, type OperationType, type Results } from '../../model/operation.ts';
@@ -12,8 +12,9 @@ import type { GatewayDrain } from '../drain.ts';
 import { requireBackend } from '../port.ts';
 import { type ChannelHost, Channels } from './channels.ts';
 import type { RedisLimits } from './limits.ts';
-import type { Words } from './parser.ts';
-import type { RedisCall, Pipeline } from './pipeline.ts';
+import type { Words } from './words.ts';
+import type { ParkedCalls } from './parked-calls.ts';
+import type { RedisCall, Pipeline, PipelineHost } from './pipeline.ts';
 import { bulk, integer, type Reply } from './reply.ts';
 
 /** The clients for JavaScript start to round integer replies slightly below 2^53. */
@@ -40,7 +41,9 @@ export interface SessionHost extends StartObstacle {
   readonly drain: GatewayDrain;
   /** `undefined` without TLS, where access is unrestricted. */
   readonly authenticator: Authenticator | undefined;
-  readonly limits: Pick<RedisLimits, 'holdMs'>;
+  readonly clock: Clock;
+  readonly limits: Pick<RedisLimits, 'holdMs' | 'batchWaitMs'>;
+  readonly parked: ParkedCalls;
   /** Whether the commands that set an expiry succeed and do nothing. */
   readonly ignoresExpire: boolean;
   /** How the operator turns on `ignoresExpire`. Default: the key of a config file. */
@@ -49,11 +52,18 @@ export interface SessionHost extends StartObstacle {
   readonly onPassword?: (() => void) | undefined;
 }
 
+/** What a session's commands need from their connection. */
+export interface SessionConnection extends ChannelHost, Pick<PipelineHost, 'take' | 'replyTo'> {
+  /** Called with the number of calls that a batch has run. */
+  onBatch(callCount: number): void;
+}
+
 /** What a connection's commands know about their caller. */
 export class Session {
   readonly id: number;
   readonly host: SessionHost;
   readonly pipeline: Pick<Pipeline, 'depth' | 'isBusy'>;
+  readonly connection: SessionConnection;
   readonly channels: Channels;
   /** The version of the protocol. */
   version: 2 | 3 = 2;
@@ -78,19 +88,20 @@ export class Session {
 
   constructor(
     host: SessionHost,
-    connection: Pick<Session, 'id' | 'pipeline'> &
+    terms: Pick<Session, 'id' | 'pipeline'> &
       Pick<GatewayCall, 'onOutage'> &
       Pick<CallerCredentials, 'certificate'> & { readonly peer: PeerAddress },
-    channelHost: ChannelHost,
+    connection: SessionConnection,
   ) {
     this.host = host;
-    this.id = connection.id;
-    this.pipeline = connection.pipeline;
-    this.channels = new Channels(this, channelHost);
-    this.#peer = connection.peer;
-    this.#onOutage = connection.onOutage;
+    this.id = terms.id;
+    this.pipeline = terms.pipeline;
+    this.connection = connection;
+    this.channels = new Channels(this, connection);
+    this.#peer = terms.peer;
+    this.#onOutage = terms.onOutage;
     this.call = this.#callOf(undefined);
-    this.#credentials = { certificate: connection.certificate };
+    this.#credentials = { certificate: terms.certificate };
   }
 
   /** The client's name for itself, with one character for each byte. */
@@ -166,6 +177,12 @@ export class Session {
   authorize(type: OperationType): void {
     this.#caller ??= this.#identify();
     if (this.host.authenticator !== undefined) authorize(METHODS.get(type) ?? type, this.#caller.principal);
+  }
+
+  /** Throws UNAUTHENTICATED if the port demands credentials, and the caller has no valid ones. */
+  requireCredentials(): void {
+    this.#caller ??= this.#identify();
+    if (this.#caller.principal === undefined) this.authorize('next');
   }
 
   reset(): void {

@@ -10,10 +10,11 @@ import type { Backend } from '../../../src/gateway/backend.ts';
 import { GatewayDrain } from '../../../src/gateway/drain.ts';
 import { type ConnectionHost, RedisConnection } from '../../../src/gateway/redis/connection.ts';
 import { REDIS_LIMITS } from '../../../src/gateway/redis/limits.ts';
+import { ParkedCalls } from '../../../src/gateway/redis/parked-calls.ts';
 import type { Operation } from '../../../src/model/operation.ts';
 import { SEQ_MAX, toEpoch, UID_MAX } from '../../../src/model/ids.ts';
 import { fakeBackend } from '../../harness/fixtures/backend.ts';
-import { decode, encode, ReplyError, type Value } from '../../harness/interfaces/resp.ts';
+import { decode, encode, packBatch, ReplyError, type Value } from '../../harness/interfaces/resp.ts';
 import { mustHold, type Target } from '../target.ts';
 
 const COMMANDS = [
@@ -67,6 +68,7 @@ const WORDS = [
   '1e3',
   '9223372036854775808',
   'k'.repeat(513),
+  '?receipt',
 ];
 
 /** The bytes of one connection to the Redis port. They are served twice: whole, and cut into small chunks. */
@@ -76,12 +78,16 @@ export const redisCommands: Target = {
   shape: { parts: 'one', payload: 'text', words: [...WORDS, ...OTHER_INPUTS] },
   generate(random) {
     const pick = (items: readonly string[]): string => items[random.below(items.length)] ?? '';
-    const parts = Array.from({ length: 1 + random.below(8) }, () => {
-      if (random.below(12) === 0) return Buffer.from(pick(OTHER_INPUTS));
+    const command = (): string[] => {
       const words = pick(COMMANDS).split(' ');
       // A mutation of the bytes mostly breaks the lengths, so the arguments are varied here.
       if (random.below(3) === 0) words.splice(random.below(words.length + 1), random.below(2), pick(WORDS));
-      return encode(...words);
+      return words;
+    };
+    const parts = Array.from({ length: 1 + random.below(8) }, () => {
+      if (random.below(12) === 0) return Buffer.from(pick(OTHER_INPUTS));
+      if (random.below(5) > 0) return encode(...command());
+      return encode('SEQ.BATCH', packBatch(Array.from({ length: 1 + random.below(8) }, command)));
     });
     return Buffer.concat(parts);
   },
@@ -142,6 +148,7 @@ async function converse(input: Uint8Array, chunkBytes: number) {
     ignoresExpire: true,
     clock,
     limits: REDIS_LIMITS,
+    parked: new ParkedCalls(clock, REDIS_LIMITS),
     queue: new FairQueue(clock, { tasksPerTurn: 16 }),
     drain: new GatewayDrain(clock),
     stats: { commandCount: 0, channelCount: 0, failedCounts: new Map(), brokenCount: 0, lateCount: 0 },

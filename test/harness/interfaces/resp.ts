@@ -15,6 +15,15 @@ export function encode(...words: readonly Word[]): Buffer {
   ]);
 }
 
+/** Returns the argument of SEQ.BATCH for calls that are given as their words. */
+export function packBatch(calls: readonly (readonly string[])[]): Buffer {
+  return Buffer.concat(
+    calls.flatMap((words) =>
+      words.flatMap((word, at) => [Buffer.from(word), Buffer.of(at === words.length - 1 ? 0xff : 0xfe)]),
+    ),
+  );
+}
+
 /**
  * Decodes the reply at `at`, and returns it with its end. Returns `undefined` if it is incomplete; throws if it is
  * malformed.
@@ -73,6 +82,11 @@ export class RespClient {
   /** Splits a command at its spaces, and shows an error as text with a leading '-'. */
   async say(command: string): Promise<Value> {
     return plain(await this.call(...command.split(' ')));
+  }
+
+  /** Does say() for the calls of one SEQ.BATCH. */
+  async batch(calls: readonly string[]): Promise<Value> {
+    return plain(await this.call('SEQ.BATCH', packBatch(calls.map((call) => call.split(' ')))));
   }
 
   /** Sends raw bytes and returns the next reply. */

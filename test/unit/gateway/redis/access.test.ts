@@ -82,6 +82,19 @@ describe('the Redis port with TLS', () => {
         caller === undefined ? [] : CALLS.map(([, opCount, numberCount]) => [caller, { opCount, numberCount }]),
       );
     });
+
+    it(`applies them to each call in a batch of a caller with ${who}`, async () => {
+      const { charged, dial } = await startSecure();
+      const [redis, calls] = [dial(certificate), CALLS.filter(([command]) => command.startsWith('SEQ.'))];
+      await redis.say(greeting);
+      const replies = [await redis.batch(calls.map(([command]) => command))].flat() as string[];
+      expect(replies.map((reply) => reply.split(' ')[0])).to.deep.equal(
+        prefix === '-NOAUTH' ? [prefix] : calls.map(() => prefix.replace('-', '!')),
+      );
+      expect(charged).to.deep.equal(
+        caller === undefined ? [] : calls.map(([, opCount, numberCount]) => [caller, { opCount, numberCount }]),
+      );
+    });
   }
 
   it('rejects an unknown token without echoing it, and clears authentication on RESET', async () => {
