@@ -1,4 +1,5 @@
 import { expect } from 'chai';
+import { checksumOf } from '../../src/client/feed/position.ts';
 
 /** The comparisons with the previous release that report their differences to expectOnlyIntended(). */
 export const CHECKS = [
@@ -33,6 +34,27 @@ interface ProgramEdit {
   readonly isRemoval?: boolean;
 }
 
+const NODE_FEED_PROGRAMS = ['user-program-feeds', 'user-program-sharing', 'user-program-many'];
+/** Matches a call of sync or follow up to its cursor, in any language, if that is a variable or a number above 0. */
+const CURSOR_ARGUMENT = new RegExp(
+  String.raw`(\.(?:sync|syncAsync|follow)\((?:background, )?[\w'=]+, (?:cursor=)?)` +
+    String.raw`(cursor(?=[,)])|["']?[1-9]\d*["']?)`,
+  'gi',
+);
+const NODE_RESUMES = 'Array.from(cursors, ([id, cursor]) => [id, resumeAt(cursor)] as const)';
+const PYTHON_RESUMES = '{id: seqsvr.resume_at(cursor) for id, cursor in cursors.items()}';
+const PYTHON_BYTES_OF_ID = 'id if isinstance(id, bytes) else str(id).encode()';
+const GO_SYNC_MANY = `feed.SyncMany(background, func(yield func(string, string) bool) {
+  for id, cursor := range cursors { if !yield(id, must(seqsvr.ResumeAt(cursor))) { return } }
+})`;
+const GO_CHECKSUM = 'func checksumOf(id string) string { return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(id))) }';
+const JAVA_SYNC_MANY = `var resumes = new HashMap<>(cursors);
+  resumes.replaceAll((id, cursor) -> Feed.resumeAt(cursor));
+  var result = feed.syncMany(resumes);`;
+const JAVA_FIRST_PAGE = `var checksum = new java.util.zip.CRC32();
+  checksum.update(inbox.getBytes());
+  equal($1, new Feed.Page<>(List.of(), "0", "r0~%08x".formatted(checksum.getValue()), false));`;
+
 /** Every intended break since the previous release. Empty this list when a release is added to RELEASES. */
 export const BREAKS: readonly Break[] = [
   { step: 'the event `grpcServedPlainly` is gone', findings: { events: ['process.grpcServedPlainly is gone'] } },
@@ -65,6 +87,67 @@ export const BREAKS: readonly Break[] = [
         'Previously present field "40" with name "waiting_jump" on message "StoreStatus" was deleted.',
       ],
     },
+  },
+  {
+    step: "If devices pass a page's `cursor` to a feed with early rows, wrap it in `resumeAt`",
+    findings: {},
+    edits: [
+      { programs: NODE_FEED_PROGRAMS, from: /^import \{ SeqClient as SameClient/m, to: '$&, resumeAt' },
+      { programs: ['user-program-feeds', 'user-program-sharing'], from: CURSOR_ARGUMENT, to: '$1resumeAt($2)' },
+      { programs: ['user-program-many'], from: "idle: '1'", to: "idle: resumeAt('1')" },
+      { programs: ['user-program-many'], from: 'syncMany(cursors);', to: `syncMany(${NODE_RESUMES});` },
+      {
+        programs: ['go/feeds/main.go', 'go/sharing/main.go'],
+        from: CURSOR_ARGUMENT,
+        to: '$1must(seqsvr.ResumeAt($2))',
+      },
+      { programs: ['go/many/main.go'], from: '"idle": "1"', to: '"idle": must(seqsvr.ResumeAt("1"))' },
+      { programs: ['go/many/main.go'], from: 'feed.SyncMany(background, maps.All(cursors))', to: GO_SYNC_MANY },
+      { programs: ['python/feeds.py', 'python/sharing.py'], from: CURSOR_ARGUMENT, to: '$1seqsvr.resume_at($2)' },
+      { programs: ['python/many.py'], from: 'IDLE: "1"', to: 'IDLE: seqsvr.resume_at("1")' },
+      { programs: ['python/many.py'], from: 'sync_many(cursors)', to: `sync_many(${PYTHON_RESUMES})` },
+      { programs: ['java/Feeds.java', 'java/Sharing.java'], from: CURSOR_ARGUMENT, to: '$1Feed.resumeAt($2)' },
+      { programs: ['java/Many.java'], from: '"idle", "1"', to: '"idle", Feed.resumeAt("1")' },
+      { programs: ['java/Many.java'], from: 'var result = feed.syncMany(cursors);', to: JAVA_SYNC_MANY },
+    ],
+  },
+  {
+    step: 'If a test compares a whole page, expect a suffix in its `resume`',
+    findings: {},
+    edits: [
+      { programs: NODE_FEED_PROGRAMS, from: 'JSON.stringify(value)', to: "$&.replaceAll(/~[\\w-]+/g, '')" },
+      { programs: ['go/feeds/main.go'], from: /"resume":"r(\d)"/g, to: '"resume":"r$1~`+checksumOf(inbox)+`"' },
+      { programs: ['go/feeds/main.go'], from: /"os"([^]*)/, to: `"hash/crc32"\n"os"$1${GO_CHECKSUM}` },
+      { programs: ['go/many/main.go'], from: /"r1"/g, to: `"r1~${checksumOf('news')}"` },
+      { programs: ['python/feeds.py', 'python/many.py'], from: 'import sys\n', to: '$&from zlib import crc32\n' },
+      { programs: ['python/feeds.py'], from: '"r0"', to: 'f"r0~{crc32(inbox.encode()):08x}"' },
+      { programs: ['python/feeds.py'], from: '"r1"', to: `f"r1~{crc32(${PYTHON_BYTES_OF_ID}):08x}"` },
+      { programs: ['python/many.py'], from: '"r1"', to: 'f"r1~{crc32(str(NEWS).encode()):08x}"' },
+      { programs: ['java/Feeds.java'], from: /equal\((feed.sync\(inbox, null\)), new .*\);/, to: JAVA_FIRST_PAGE },
+      { programs: ['java/Many.java'], from: 'List.of(1L), "1",', to: `$& "r1~${checksumOf('news')}",` },
+    ],
+  },
+  {
+    step: 'If a test has its own `raiseMarks`, return one number for each entry of the batch',
+    findings: {},
+    edits: [
+      {
+        programs: ['user-program-feeds'],
+        from: 'steps.add(batch)',
+        to: `steps.add(batch.replace(/,\\[[^[]*"0"]/, ''))`,
+      },
+      {
+        programs: ['user-program-feeds'],
+        from: "() => Promise.resolve('1')",
+        to: `(batch) => Promise.resolve(batch.endsWith('"0"]]') ? '1,0' : '1')`,
+      },
+      { programs: ['go/feeds/main.go'], from: /return "1", nil/g, to: 'return "1,0", nil' },
+      { programs: ['go/feeds/main.go'], from: /`\[\[(.*),"1"\]\]`/g, to: '`[[$1,"1"],[$1,"0"]]`' },
+      { programs: ['python/feeds.py'], from: 'lambda _: "1"', to: 'lambda _: "1,0"' },
+      { programs: ['python/feeds.py'], from: '[encoded, "1"]', to: '$&, [encoded, "0"]' },
+      { programs: ['java/Feeds.java'], from: 'return "1";', to: 'return "1,0";' },
+      { programs: ['java/Feeds.java'], from: String.raw`\"1\"]]"`, to: String.raw`\"1\"],[" + encoded + ",\"0\"]]"` },
+    ],
   },
 ];
 

@@ -19,7 +19,7 @@ const CATCH_UP_MS = 60_000;
 
 interface Page {
   readonly messages?: readonly { readonly id: string; readonly sentAt: string }[];
-  readonly cursor?: string;
+  readonly resume?: string;
   readonly error?: string;
 }
 
@@ -28,7 +28,7 @@ interface Device {
   readonly received: Set<string>;
   /** The ids of the acknowledged messages for this user, all of which the device must receive. */
   readonly owed: string[];
-  cursor: string;
+  resume: string;
   /** The request that streams the device's messages, or `undefined` while the device is offline. */
   stream: ClientRequest | undefined;
   onlineSinceMs: number;
@@ -52,7 +52,7 @@ export class ChatUsers {
     user: at + 1,
     received: new Set(),
     owed: [],
-    cursor: '0',
+    resume: '0',
     stream: undefined,
     onlineSinceMs: Number.POSITIVE_INFINITY,
   }));
@@ -129,7 +129,7 @@ export class ChatUsers {
 
   /** Resolves once the first attempt is answered or has failed. */
   #connect(device: Device): Promise<unknown> {
-    const path = `/users/${device.user}/messages?cursor=${device.cursor}`;
+    const path = `/users/${device.user}/messages?cursor=${device.resume}`;
     const stream = request({ host: '127.0.0.1', port: this.#random.pick(this.#ports), path, agent: false });
     device.stream = stream.on('error', () => undefined).end();
     device.onlineSinceMs = Number.POSITIVE_INFINITY;
@@ -147,7 +147,7 @@ export class ChatUsers {
     device.stream = undefined;
   }
 
-  #receive(device: Device, { messages = [], cursor = device.cursor, error }: Page): void {
+  #receive(device: Device, { messages = [], resume = device.resume, error }: Page): void {
     if (error !== undefined) this.errors.push(error);
     for (const { id, sentAt } of messages) {
       // Date.parse() drops fractions of a millisecond, so add them back.
@@ -155,7 +155,7 @@ export class ChatUsers {
       if (!device.received.has(id) && sentMs > device.onlineSinceMs) this.delaysMs.push(wallMs() - sentMs);
       device.received.add(id);
     }
-    device.cursor = cursor;
+    device.resume = resume;
   }
 
   /** Retries a request at random backends until one accepts it. Throws if a backend rejects it as invalid. */
