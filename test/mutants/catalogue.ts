@@ -11,6 +11,7 @@ import { LINEARIZABILITY_MUTANTS } from './linearizability-mutants.ts';
 import { MISTAKE_MUTANTS } from './mistake-mutants.ts';
 import { MODEL_MUTANTS } from './model-mutants.ts';
 import { OLD_MACHINE_MUTANTS } from './old-machine-mutants.ts';
+import { POSITION_MUTANTS } from './position-mutants.ts';
 import { RAFT_MUTANTS } from './raft-mutants.ts';
 import { READER_MUTANTS } from './reader-mutants.ts';
 import { SCOPE_MUTANTS } from './scope-mutants.ts';
@@ -38,6 +39,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...MISTAKE_MUTANTS,
   ...MODEL_MUTANTS,
   ...OLD_MACHINE_MUTANTS,
+  ...POSITION_MUTANTS,
   ...RAFT_MUTANTS,
   ...READER_MUTANTS,
   ...SECOND_FAULT_MUTANTS,

@@ -558,8 +558,8 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('feed-cursor-passes-the-mark', {
     rule: 'no cursor passes the mark',
     file: 'client/feed/marks.ts',
-    from: 'return busy.mark;',
-    to: 'return raise.upTo;',
+    from: 'return { mark: busy.mark, purged };',
+    to: 'return { mark: raise.upTo, purged };',
     test: ['client/feed/feed.test.ts', 'moves the cursor of a device that polls without waiting'],
   }),
   mutant('feed-splits-a-number', {
