@@ -87,7 +87,12 @@ export function describeMigrations(product: Product, current: () => Database): v
       await raise(admin, 100);
       const sql = markBlock('DELETE FROM messages');
       await admin.query(
-        isPostgres ? sql : sql.replace('seqsvr_mark.allow', '@seqsvr_mark_allow').replace('mark.marks', 'marks'),
+        isPostgres
+          ? sql
+          : sql
+              .replace('seqsvr_mark.allow', '@seqsvr_mark_allow')
+              .replace('mark.marks', 'marks')
+              .replace('mark.purges', 'mark_purges'),
       );
       expect(await outcomeOf(insert(admin, 1))).to.equal('ok');
     });

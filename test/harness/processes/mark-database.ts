@@ -1,4 +1,5 @@
-import { readFileSync } from 'node:fs';
+import { mkdtempDisposableSync, readFileSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { run } from './run.ts';
 import { type Sql, type SqlAddress, SqlPool, sqlStateOf, type SqlValue } from './sql-pool.ts';
@@ -52,7 +53,10 @@ export class Database {
 
   async runScript(sql: string): Promise<void> {
     const client = this.isPostgres ? 'psql chat -v ON_ERROR_STOP=1' : 'mysql chat';
-    await this.shell(`${client} <<< "$SQL"`, { sql });
+    // A dump is too large for an environment variable.
+    using folder = mkdtempDisposableSync(join(tmpdir(), 'seqsvr-script-'));
+    writeFileSync(join(folder.path, 'script.sql'), sql);
+    await this.shell(`${client} < '${folder.path}/script.sql'`);
   }
 
   /** Runs the `protect` procedure for a table, and returns the output of the commands. */
