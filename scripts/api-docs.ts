@@ -9,7 +9,7 @@ export const API_FOLDER = join('dist', 'api');
 /** TypeDoc needs an older TypeScript than ours, so npm fetches both just for this command. */
 const TYPEDOC_PACKAGES = ['typedoc@0.28.20', 'typescript@6.0.3'];
 /** The package's entry points (`exports` in package.json). */
-const ENTRY_POINTS = ['src/client/client.ts', 'src/client/testing.ts'];
+const ENTRY_POINTS = ['src/client/client.ts', 'src/client/testing.ts', 'src/mark/mark.ts'];
 /** Types that the API mentions but callers never need to name. Any other unexported type fails the build. */
 const UNNAMED = ['ERRORS', 'Redirect', 'SeenVersion', 'Transport', 'Instant', 'RoutingTable'];
 const DOCUMENTED_KINDS = ['Class', 'Interface', 'TypeAlias', 'Function', 'Variable', 'Method', 'Accessor'];
@@ -52,7 +52,7 @@ function generateNode(): string {
     ...'--tsconfig tsconfig.json --readme none --excludePrivate --excludeExternals --disableSources'.split(' '),
     ...`--validation.notDocumented --treatWarningsAsErrors --out ${API_FOLDER}`.split(' '),
     '--name',
-    'seqsvr/client and seqsvr/testing',
+    'seqsvr for Node',
   ]);
   return join(API_FOLDER, 'index.html');
 }
@@ -60,7 +60,10 @@ function generateNode(): string {
 function generatePython(): string {
   const [out, library] = [join(API_FOLDER, 'python'), [resolve('clients', 'python')]];
   requireNone('Python', runPython([join('scripts', 'site', 'undocumented.py')], library).stdout.split('\n'));
-  runPython(['-m', 'pdoc', '--no-show-source', '--output-directory', out, 'seqsvr', 'seqsvr.asyncio'], library);
+  runPython(
+    ['-m', 'pdoc', '--no-show-source', '--output-directory', out, 'seqsvr', 'seqsvr.asyncio', 'seqsvr.mark'],
+    library,
+  );
   return join(out, 'index.html');
 }
 

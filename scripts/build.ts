@@ -20,6 +20,7 @@ const builtStamp = join(dist, '.built-from');
 /** The folders and files from which the package is built. */
 const SOURCES = [
   'src',
+  'mark',
   'docs/runbooks.md',
   'scripts/bundle.ts',
   'scripts/compile.ts',

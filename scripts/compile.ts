@@ -10,7 +10,7 @@ const root = join(import.meta.dirname, '..');
 const dist = join(root, 'dist');
 const PAGE = join('src', 'console', 'page');
 
-rmSync(join(dist, 'src'), { recursive: true, force: true });
+for (const folder of ['src', 'mark']) rmSync(join(dist, folder), { recursive: true, force: true });
 const compiler = join(root, 'node_modules', 'typescript', 'bin', 'tsc');
 await Promise.all([
   promisify(execFile)(process.execPath, [compiler, '-p', join(root, 'tsconfig.package.json')]),

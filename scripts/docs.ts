@@ -33,9 +33,10 @@ const PAGES = [
     source: 'src/gateway/http/endpoints.ts',
     text: () => `${JSON.stringify(OPENAPI, null, 2)}\n`,
   },
-  ...['postgresql', 'mysql'].map((product) => {
+  ...['postgresql', 'mysql'].flatMap((product) => {
     const source = `mark/mark-${product}.sql`;
-    return { page: source.replace(/sql$/, 'json'), source, text: () => statementsOf(source) };
+    const pages = ['mark', 'clients/python/seqsvr'].map((folder) => `${folder}/mark-${product}.json`);
+    return pages.map((page) => ({ page, source, text: () => statementsOf(source) }));
   }),
 ];
 

@@ -12,13 +12,16 @@ const IMPORT = /(?:^(?:import|export)\b[^;'"]*?\bfrom |^import |\bimport\()['"](
 const README = `# seqsvr-client
 
 The Node client of seqsvr, without the servers: \`import { SeqClient } from 'seqsvr-client'\`.
+\`seqsvr-client/mark\` installs the mark in your database.
 Its manual is docs/client.md in the package \`seqsvr\`, which also has the test server.
 `;
 
 const { version, license, type, engines, main, types, exports, sideEffects, dependencies } = JSON.parse(
   readFileSync(join(root, 'package.json'), 'utf8'),
 );
-const files = new Set([main, types].map((file) => posix.normalize(file)));
+const entries = { '.': exports['.'], './mark': exports['./mark'] };
+const entryFiles = Object.values(entries).flatMap((entry) => Object.values<string>(entry));
+const files = new Set(entryFiles.map((file) => posix.normalize(file)));
 const packages = new Set<string>();
 // A Set also iterates over what is added meanwhile.
 for (const file of files) {
@@ -37,7 +40,8 @@ const manifest = {
   engines,
   main,
   types,
-  exports: { '.': exports['.'], './package.json': './package.json' },
+  typesVersions: { '*': { mark: [entries['./mark'].types] } },
+  exports: { ...entries, './package.json': './package.json' },
   sideEffects,
   dependencies: Object.fromEntries(Object.entries(dependencies).filter(([name]) => packages.has(name))),
 };

@@ -8,6 +8,7 @@ COPY package.json package-lock.json .npmrc ./
 RUN npm ci --include=dev --no-audit --no-fund
 COPY tsconfig.json tsconfig.package.json LICENSE ./
 COPY src src
+COPY mark/*.json mark/
 COPY bin bin
 COPY scripts/compile.ts scripts/bundle.ts scripts/
 COPY docs/runbooks.md docs/
@@ -16,7 +17,7 @@ RUN npm prune --omit=dev --no-audit --no-fund
 # Collect the files for the runtime image. The empty data folder is separate because it gets another owner.
 RUN mkdir -p /opt/seqsvr/dist /image/usr/local/bin /image/etc/seqsvr /data \
   && cp -r --parents package.json LICENSE bin node_modules src/rpc/proto /opt/seqsvr/ \
-  && cp -r dist/src dist/bundle /opt/seqsvr/dist/ \
+  && cp -r dist/src dist/mark dist/bundle /opt/seqsvr/dist/ \
   && ln -s /opt/seqsvr/bin/seqsvr /opt/seqsvr/bin/seqctl /image/usr/local/bin/
 COPY deploy/docker/healthcheck.mjs deploy/hand-over.mjs /opt/seqsvr/deploy/
 # COPY keeps the modes of the checkout, which depend on its umask.

@@ -17,5 +17,5 @@ def visit(parent: pdoc.doc.Namespace) -> None:
             visit(member)
 
 
-for name in "seqsvr", "seqsvr.asyncio":
+for name in "seqsvr", "seqsvr.asyncio", "seqsvr.mark":
     visit(pdoc.doc.Module.from_name(name))

@@ -107,6 +107,10 @@ export const NOUNS: Readonly<Record<string, NounEntry>> = {
     summary: 'Advance counters past the numbers issued by another system, and verify the result',
     load: async () => (await import('./import/command.ts')).importCommand,
   },
+  mark: {
+    summary: "Print a migration that installs the mark in your application's database",
+    load: async () => (await import('./mark/command.ts')).markCommand,
+  },
   store: {
     summary: 'Check or recover StoreSvr data',
     load: async () => (await import('./store/command.ts')).storeCommand,

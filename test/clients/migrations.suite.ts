@@ -1,5 +1,5 @@
 import { cpSync } from 'node:fs';
-import { basename, join } from 'node:path';
+import { join } from 'node:path';
 import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.ts';
 import { TestCluster } from '../harness/cluster/cluster.ts';
@@ -14,7 +14,6 @@ import { buildMigrations, python } from './languages/python.ts';
 import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const LIMIT_MS = 900_000;
-const COPIED = ['docs/mark.md', 'mark/mark-mysql.json', 'mark/mark-postgresql.json'];
 const PROJECTS = [
   { tool: 'Django', product: 'MySQL', drivers: ['mysqlclient', 'PyMySQL'] },
   { tool: 'Django', product: 'MariaDB', drivers: ['mysqlclient'] },
@@ -36,7 +35,7 @@ describe("the recipes of the mark's page (long)", function () {
     await language.build?.();
     project = temporaryFolder({ isInProject: true });
     cpSync(join(HERE, 'python/migrations'), project, { recursive: true });
-    for (const file of COPIED) cpSync(join(projectRoot, file), join(project, basename(file)));
+    cpSync(join(projectRoot, 'docs/mark.md'), join(project, 'mark.md'));
     cluster = await TestCluster.start({ stores: 1, allocs: 1, extraPorts: ['redisListen'] });
   });
 
@@ -71,6 +70,13 @@ describe("the recipes of the mark's page (long)", function () {
             'messages',
           ]);
         });
+
+      it('protect and unprotect a table through each kind of connection, in several threads at once', async () => {
+        await using database = await Database.create(server);
+        const env = { ...envOf(database), PRODUCT: product };
+        const printed = await run([...command, 'connections.py'], { cwd: project, env });
+        expect(printed).to.equal(`passed with ${product === 'PostgreSQL' ? 4 : 5} connections\n`);
+      });
 
       for (const driver of drivers)
         it(`install the mark, fill a column for a device, and run tests, through ${driver}`, async () => {

@@ -5,6 +5,7 @@ import { describeHolders } from './holders.ts';
 import { describeMaintenance } from './maintenance.ts';
 import { describeMigrations } from './migrations.ts';
 import { describeMoves } from './moves.ts';
+import { describeProtect } from './protect.ts';
 import { describePurges } from './purges.ts';
 import { describeRules } from './rules.ts';
 import { describeSetup } from './setup.ts';
@@ -23,6 +24,7 @@ export function describeAllRules(product: Product, version?: string): void {
     describeHolders(product, current);
     describeMoves(product, current);
     describeMigrations(product, current);
+    describeProtect(product, current);
     describeMaintenance(product, current);
     describeUnderLoad(product, current);
   };

@@ -50,7 +50,7 @@ export function describeSetup(product: Product, current: () => Database): void {
   it("follows the manual's commands with accounts that are not administrators", async () => {
     const database = current();
     const { admin, address } = database;
-    const text = markBlock(isPostgres ? 'psql' : 'mysql');
+    const text = markBlock(isPostgres ? 'psql' : 'mysql chat <');
     await database.createTable();
     await admin.query('CREATE USER migrator; CREATE USER app; CREATE USER sender; GRANT INSERT ON messages TO sender');
     await admin.query(

@@ -1,6 +1,7 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
+import { build } from 'esbuild';
 import { SeqClient } from '../../src/client/client.ts';
 import { MemorySeqServer } from '../../src/client/testing.ts';
 import { projectRoot } from '../harness/project-root.ts';
@@ -89,7 +90,7 @@ describe('the seqsvr-client package', function () {
       path.endsWith('.js'),
     );
     expect(
-      code.filter((path) => !/^(base|model|rpc|client)\b/.test(path) || /testing|server.server/.test(path)),
+      code.filter((path) => !/^(base|model|rpc|client|mark)\b/.test(path) || /testing|server.server/.test(path)),
     ).to.deep.equal([]);
     expect(installed.length).to.be.below(45);
   });
@@ -137,6 +138,17 @@ describe('the seqsvr-client package', function () {
       expect(await node([outfile], { at })).to.equal(NUMBERS);
     });
   }
+
+  it('has the statements of the mark, also in a bundle', async () => {
+    const at = temporaryFolder();
+    const program = `import { protect } from 'seqsvr-client/mark';
+      const query = async (sql) => console.log(sql.includes('CREATE SCHEMA IF NOT EXISTS seqsvr_mark'));
+      await protect({ dialect: 'postgresql', query }, { feed: 'inboxes', table: 'messages', counter: 'inbox' });`;
+    expect(await node([save('mark.js', program)])).to.equal('true');
+    const options = { bundle: true, platform: 'node', format: 'esm' } as const;
+    await build({ ...options, entryPoints: [join(folder, 'mark.js')], outfile: join(at, 'mark.mjs') });
+    expect(await node(['mark.mjs'], { at })).to.equal('true');
+  });
 
   it("works under Node's permission model", async () => {
     const flag = process.allowedNodeEnvironmentFlags.has('--permission') ? '--permission' : '--experimental-permission';

@@ -77,7 +77,7 @@ describe('the package, as npm pack makes it', function () {
           String.raw`^(bin\/((seqsvr|seqctl)(\.cmd)?|program\.cjs|package\.json)` +
             String.raw`|dist\/bundle\/((main|report-death|check-restore)\.js|LICENSES\.txt|chunks\/[\w-]+\.js)` +
             String.raw`|dist\/src\/.+\.(js|d\.ts)|dist\/src\/console\/page\/.+` +
-            String.raw`|src\/rpc\/proto\/.+\.proto|(clients|deploy|docs|examples)\/.+` +
+            String.raw`|src\/rpc\/proto\/.+\.proto|(clients|deploy|docs|examples|mark|dist\/mark)\/.+` +
             String.raw`|[A-Z]+\.md|LICENSE|package\.json)$`,
         ).test(path),
     );

@@ -105,6 +105,7 @@ const CLIENTS: Stage = {
     transactions: [2.5, 0.4],
     libraries: [2.3, 0.7],
     migrations: [1, 1],
+    'migration-tools': [2, 1],
     primary: [0.6, 1],
     patterns: [0.4, 1],
     'java-recipes': [0.4, 1],

@@ -21,6 +21,7 @@ const MAY_IMPORT: Readonly<Record<string, RegExp>> = {
   console: /^(base|model|rpc|admin|telemetry)\//,
   gateway: /^(base|model|rpc|service|client)\//,
   verify: /^(base|model)\//,
+  mark: /^base\/|^\.\.\/mark\/mark-\w+\.json$/,
   config: /^(base|model|alloc)\//,
   daemon: /^(?!cli\/)/,
   cli: /./,

@@ -1,6 +1,5 @@
-"""Runs the code of docs/mark.md, which migrations.suite.ts copies here with the mark's files."""
+"""Runs the code of docs/mark.md, which migrations.suite.ts copies here."""
 
-import json
 import os
 import re
 from pathlib import Path
@@ -16,7 +15,7 @@ PAGE = Path(__file__).with_name("mark.md").read_text()
 def recipe(words, /, **names):
     """Runs the block that contains these words, and returns the last name that it defines."""
     (block,) = (it for it in re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL) if words in it)
-    names |= {"__file__": __file__, "Path": Path, "json": json, "client": client}
+    names |= {"client": client}
     exec(block, names)
     return list(names.values())[-1]
 

@@ -3,7 +3,6 @@ from manual import recipe
 
 
 class Migration(migrations.Migration):
-    atomic = False
     operations = (
         migrations.CreateModel("User", [("id", models.AutoField(primary_key=True))]),
         migrations.CreateModel(

@@ -7,5 +7,5 @@ revision, down_revision = "language", "mark"
 
 def upgrade():
     op.add_column("messages", Column("language", Text))
-    recipe("mark-postgresql.json", op=op)()
+    recipe("protect(op.get_bind()", op=op)()
     recipe("autocommit_block", op=op, text=text)()

@@ -6,4 +6,4 @@ revision, down_revision = "mark", None
 
 def upgrade():
     op.execute("CREATE TABLE messages (inbox text, id text, seq bigint, PRIMARY KEY (inbox, id))")
-    recipe("mark-postgresql.json", op=op)()
+    recipe("protect(op.get_bind()", op=op)()
