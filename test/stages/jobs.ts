@@ -68,6 +68,7 @@ export function compatJobs(release: Release): { readonly serial: Job[]; readonly
       ...(isPrevious && {
         'surface-chart,surface-commands,surface-config': [2, 0.8],
         'across,backup': [1.5, 1],
+        application: [1, 1],
         libraries: [5.5, 1],
       }),
     }),
