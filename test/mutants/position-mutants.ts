@@ -59,6 +59,6 @@ export const POSITION_MUTANTS: readonly Mutant[] = [
     file: 'client/feed/paging.ts',
     from: 'scan.terms.cursor === this.#cursor ? scan.passed : this.#cursor',
     to: 'scan.passed',
-    test: [FEED_TEST, 'delivers late rows behind the gaps of a busy counter'],
+    test: ['client/feed/paging.test.ts', 'keeps the cursor below a gap that a scan has skipped'],
   }),
 ];

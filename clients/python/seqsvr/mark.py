@@ -12,6 +12,9 @@ from typing import Any
 
 __all__ = ["protect", "unprotect"]
 
+# The library imports no driver, so it cannot name their classes.
+type _Connection = Any
+
 # The Node client takes the same locks. The key is "seqsvr" in ASCII.
 _POSTGRESQL_LOCK = "PERFORM pg_advisory_xact_lock(126879532283506)"
 _MYSQL_LOCK = "LEFT(CONCAT('seqsvr_mark.', DATABASE()), 64)"
@@ -24,7 +27,7 @@ _DIALECTS = {
 
 
 def protect(
-    connection: Any,
+    connection: _Connection,
     *,
     feed: str,
     table: str,
@@ -50,13 +53,18 @@ def protect(
     _change(connection, installation, "protect", feed, table, counter, seq, ",".join(names))
 
 
-def unprotect(connection: Any, *, feed: str, table: str) -> None:
+def unprotect(connection: _Connection, *, feed: str, table: str) -> None:
     """Removes a table's triggers, and with a feed's last table its marks and procedures."""
     _change(connection, [], "unprotect", feed, table)
 
 
 def _change(
-    connection: Any, installation: list[str], procedure: str, feed: str, table: str, *columns: str
+    connection: _Connection,
+    installation: list[str],
+    procedure: str,
+    feed: str,
+    table: str,
+    *columns: str,
 ) -> None:
     dialect = _dialect_of(connection)
     # PostgreSQL parses the table's name as SQL, and would turn `Message` into `message`.
@@ -71,7 +79,7 @@ def _change(
     _run(connection, f"DO $seqsvr_mark$ BEGIN\n{';\n'.join(statements)};\nEND $seqsvr_mark$")
 
 
-def _change_mysql(connection: Any, installation: list[str], call: str) -> None:
+def _change_mysql(connection: _Connection, installation: list[str], call: str) -> None:
     """A procedure cannot create triggers, so `call` returns the statements that do."""
     if _run(connection, f"SELECT GET_LOCK({_MYSQL_LOCK}, {_LOCK_WAIT_S})") != [1]:
         raise TimeoutError(f"another session has held the mark's lock for {_LOCK_WAIT_S} s")
@@ -87,7 +95,7 @@ def _change_mysql(connection: Any, installation: list[str], call: str) -> None:
         _run(connection, f"DO RELEASE_LOCK({_MYSQL_LOCK})")
 
 
-def _dialect_of(connection: Any) -> str:
+def _dialect_of(connection: _Connection) -> str:
     if hasattr(connection, "exec_driver_sql"):
         names = [connection.dialect.name]
     elif hasattr(connection, "vendor"):
@@ -100,7 +108,7 @@ def _dialect_of(connection: Any) -> str:
     raise TypeError(f"the mark needs a connection to PostgreSQL or MySQL, got one of {names[0]}")
 
 
-def _run(connection: Any, sql: str) -> list[Any]:
+def _run(connection: _Connection, sql: str) -> list[Any]:
     """Runs a statement without parameters, so that `%` stays text. Returns its first column."""
     if hasattr(connection, "exec_driver_sql"):
         with connection.exec_driver_sql(sql, execution_options={"no_parameters": True}) as result:

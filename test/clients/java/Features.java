@@ -31,6 +31,7 @@ final class Features {
 
   /** The table. Each key has the rows of its last write. */
   private final Map<String, Long> lasts = new ConcurrentHashMap<>();
+
   private final Map<String, String> resumes = new HashMap<>();
 
   public static void main(String[] args) throws Exception {
