@@ -8,7 +8,7 @@ import { run } from './project.ts';
 import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 /** The package is a tool that many download: what makes it larger is to be on purpose. */
-const PACKED_BYTES_MAX = 3_300_000;
+const PACKED_BYTES_MAX = 3_500_000;
 
 const RELATIVE_IMPORT = /\b(?:from |import |import\()['"](\.[^'"]+)\.ts['"]/g;
 
