@@ -230,7 +230,7 @@ func (f *Feed[ID, Row]) newDeviceReader(ctx context.Context, id ID, cursor any) 
 }
 
 func checkCaller(ctx context.Context) error {
-	if outer := scopesOf(ctx); outer.isJoined && len(outer.chain.open()) > 0 {
+	if len(scopesOf(ctx).joined()) > 0 {
 		return invalid("a feed must not be read inside a transaction or scope, because an old snapshot can hide rows")
 	}
 	return nil

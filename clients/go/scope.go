@@ -91,6 +91,14 @@ func scopesOf(ctx context.Context) scopes {
 	return found
 }
 
+// joined returns the open scopes to which a call with this context belongs.
+func (s scopes) joined() scopeChain {
+	if !s.isJoined {
+		return nil
+	}
+	return s.chain.open()
+}
+
 // handled keeps a rollback from also cancelling the writes of the scopes that its error passes through.
 func (s scopes) handled(err error) error {
 	if s.chain != nil && errors.Is(err, ErrRolledBack) {

@@ -5,8 +5,28 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"reflect"
+	"slices"
+	"strings"
 	"sync"
+	"time"
+)
+
+// TransactionOption declares something about the work of a [Transaction].
+type TransactionOption int
+
+const (
+	// Repeatable declares that the work has no effect outside its transaction. The outermost transaction then runs up
+	// to five times, while it is certainly rolled back by ErrExpired, a serialization failure, a deadlock or the mark.
+	Repeatable TransactionOption = iota + 1
+	// HasMark declares that every table with numbers that the work writes has the mark, so no commit is late.
+	HasMark
+)
+
+const (
+	transactionRunsMax = 5
+	repeatBackoffBase  = 20 * time.Millisecond
 )
 
 // Transaction runs work in a transaction of your database library, and settles its writes after the commit. Give
@@ -25,12 +45,34 @@ func Transaction[Tx any](
 	ctx context.Context,
 	begin func(ctx context.Context, run func(Tx) error) error,
 	work func(ctx context.Context, tx Tx) error,
+	options ...TransactionOption,
 ) error {
+	isRepeatable := slices.Contains(options, Repeatable) && len(scopesOf(ctx).joined()) == 0
+	for run := 1; ; run++ {
+		isRolledBack, err := runTransaction(ctx, begin, work)
+		if _, isLate := errors.AsType[*LateCommitError](err); isLate && slices.Contains(options, HasMark) {
+			return nil
+		}
+		mayPass := isRepeatable && isRolledBack && (errors.Is(err, ErrExpired) || isConflict(err) || isMySQLConflict(err))
+		if !mayPass || run == transactionRunsMax || !sleep(ctx, rand.N(repeatBackoffBase<<(run-1))) {
+			return err
+		}
+	}
+}
+
+func runTransaction[Tx any](
+	ctx context.Context,
+	begin func(ctx context.Context, run func(Tx) error) error,
+	work func(ctx context.Context, tx Tx) error,
+) (isRolledBack bool, err error) {
 	var t transaction
 	var failure error
-	err := runScope(ctx, func(ctx context.Context) (outcome error) {
+	err = runScope(ctx, func(ctx context.Context) (outcome error) {
 		beginErr := errNoReturn
-		defer func() { outcome, failure = t.end(beginErr) }()
+		defer func() {
+			outcome, failure = t.end(beginErr)
+			isRolledBack = errors.Is(outcome, ErrRolledBack)
+		}()
 		beginErr = begin(ctx, func(tx Tx) error {
 			return t.run(ctx, tx, func(ctx context.Context) error { return work(ctx, tx) })
 		})
@@ -39,12 +81,12 @@ func Transaction[Tx any](
 	if _, isLate := errors.AsType[*LateCommitError](failure); isLate {
 		// Wrapping the error of an independent transaction would claim that this one has committed.
 		const text = "seqsvr: the transaction failed, because another one inside it committed late: %v"
-		return withCode("ABORTED", fmt.Errorf(text, failure))
+		return false, withCode("ABORTED", fmt.Errorf(text, failure))
 	}
 	if failure != nil {
-		return scopesOf(ctx).handled(failure)
+		return isRolledBack, scopesOf(ctx).handled(failure)
 	}
-	return err
+	return false, err
 }
 
 // transaction keeps the scope of the last attempt open until begin shows what became of it.
@@ -133,10 +175,13 @@ func provesRollback(err, workErr error) bool {
 	return err != nil && reflect.DeepEqual(err, workErr) || reportsRollback(err) && !reportsRollback(workErr)
 }
 
-func reportsRollback(err error) bool {
+func reportsRollback(err error) bool { return isConflict(err) || isNewRollback(err) }
+
+// isConflict recognises a serialization failure, which the mark also reports, and a deadlock.
+func isConflict(err error) bool {
 	var sqlErr interface{ SQLState() string }
-	if errors.As(err, &sqlErr) && (sqlErr.SQLState() == "40001" || sqlErr.SQLState() == "40P01") {
-		return true
-	}
-	return isNewRollback(err)
+	return errors.As(err, &sqlErr) && (sqlErr.SQLState() == "40001" || sqlErr.SQLState() == "40P01")
 }
+
+// isMySQLConflict reads the text, because the driver's error has no method for its SQLSTATE. That proves no rollback.
+func isMySQLConflict(err error) bool { return strings.Contains(err.Error(), " (40001): ") }

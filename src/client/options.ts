@@ -115,6 +115,17 @@ export interface ScopeOptions {
   readonly independent?: boolean | undefined;
 }
 
+/** The options of SeqClient.transaction(). */
+export interface TransactionOptions extends ScopeOptions {
+  /**
+   * Declares that `work` has no effect outside its transaction. The outermost transaction then runs up to five times,
+   * while it is certainly rolled back by Expired, a serialization failure, a deadlock or the mark. Default false.
+   */
+  readonly repeatable?: boolean | undefined;
+  /** Declares that every table with numbers that `work` writes has the mark, so no commit is late. Default false. */
+  readonly hasMark?: boolean | undefined;
+}
+
 /** What the options of Counter.write() and SeqClient.writeMany() share. */
 export interface SaveOptions extends ScopeOptions {
   /**
@@ -261,6 +272,7 @@ const RETRY_KEYS: ReadonlySet<string> = new Set(['maxAttempts', 'baseMs', 'maxMs
 const CALL_KEYS: ReadonlySet<string> = new Set(['signal', 'timeoutMs', 'strict']);
 const UID_CALL_KEYS: ReadonlySet<string> = new Set(['floor', ...CALL_KEYS]);
 const SCOPE_KEYS: ReadonlySet<string> = new Set(['scope', 'independent']);
+const TRANSACTION_KEYS: ReadonlySet<string> = new Set([...SCOPE_KEYS, 'repeatable', 'hasMark']);
 const RESERVE_KEYS: ReadonlySet<string> = new Set(['id', ...UID_CALL_KEYS]);
 const SETTLE_KEYS: ReadonlySet<string> = new Set(['seq', 'cancel', ...CALL_KEYS]);
 const STABLE_KEYS: ReadonlySet<string> = new Set(['after', 'waitMs', ...CALL_KEYS]);
@@ -330,6 +342,18 @@ export function parseScopeOptions(options: ScopeOptions): Scope | 'independent' 
   if (!parseBoolean(options.independent ?? false, 'independent')) return options.scope;
   if (options.scope !== undefined) throw invalid('scope and independent must not be given together');
   return 'independent';
+}
+
+/** Throws INVALID_ARGUMENT. */
+export function parseTransactionOptions(options: TransactionOptions): {
+  readonly choice: Scope | 'independent' | undefined;
+  readonly isRepeatable: boolean;
+  readonly hasMark: boolean;
+} {
+  checkObject(options, 'options of transaction', TRANSACTION_KEYS);
+  const { repeatable = false, hasMark = false, ...others } = options;
+  const isRepeatable = parseBoolean(repeatable, 'repeatable');
+  return { choice: parseScopeOptions(others), isRepeatable, hasMark: parseBoolean(hasMark, 'hasMark') };
 }
 
 /** Separates the SaveOptions from the options that every call has. Throws INVALID_ARGUMENT. */

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { transformSync } from 'esbuild';
+import { isConflict } from '../../src/client/writing/conflict.ts';
 import {
   type Database,
   MARK_FOLDER,
@@ -46,9 +46,7 @@ export function describeMigrations(product: Product, current: () => Database): v
         expect(await settings()).to.deep.include.members(before);
       });
 
-    it("says what to do in each rejection, which the manual's function recognises", async () => {
-      const { code } = transformSync(markBlock('function isRetryable'), { loader: 'ts' });
-      const { isRetryable } = await import(`data:text/javascript,${encodeURIComponent(code)}`);
+    it('says what to do in each rejection, and the client knows which to repeat', async () => {
       await database.install().then(() => database.protect({ feed: LONGEST_FEED }));
       await insert(admin, 1);
       await raise(admin, 5, { feed: LONGEST_FEED });
@@ -65,7 +63,7 @@ export function describeMigrations(product: Product, current: () => Database): v
         expect(await statement.catch(String))
           .to.match(advice)
           .and.include(marksOf(LONGEST_FEED));
-        expect(await statement.catch(isRetryable)).to.equal(state === '40001');
+        expect(await statement.catch(isConflict)).to.equal(state === '40001');
       }
     });
 

@@ -15,7 +15,7 @@ from ._feed.runtime import ThreadRuntime
 from ._feed.table import DEFAULT_CALLBACK_TIMEOUT_S, DEFAULT_CONCURRENCY, DEFAULT_PAGE_SIZE, Table
 from ._limiter import Limiter
 from ._scope import BaseScope
-from ._transaction import BaseTransaction
+from ._transaction import BaseTransaction, Terms, run_transaction
 from ._transport.blocking_io import BlockingIo, run
 from ._transport.commands import DEFAULT_TIMEOUT_S, Commands, Counter
 from ._transport.failover import Failover
@@ -170,9 +170,29 @@ class Client:
         )
         return run(write.run())
 
+    @overload
     def transaction[T](
-        self, begin: AbstractContextManager[T], *, independent: bool = False
-    ) -> Transaction[T]:
+        self, begin: AbstractContextManager[T], *, independent: bool = False, has_mark: bool = False
+    ) -> Transaction[T]: ...
+    @overload
+    def transaction[T, R](
+        self,
+        begin: Callable[[], AbstractContextManager[T]],
+        work: Callable[[T], R],
+        *,
+        independent: bool = False,
+        has_mark: bool = False,
+        repeatable: bool = False,
+    ) -> R: ...
+    def transaction(
+        self,
+        begin: object,
+        work: Callable[[Any], object] | None = None,
+        *,
+        independent: bool = False,
+        has_mark: bool = False,
+        repeatable: bool = False,
+    ) -> object:
         """Runs a block in your database's transaction, and settles its writes after the commit.
 
         Use `with client.transaction(Session.begin()) as session:`. Only `begin` may commit. Before
@@ -185,8 +205,17 @@ class Client:
 
         It joins a transaction or scope around it, unless `independent`. It has a scope's limits.
         Without one, it raises TypeError if `begin` is a savepoint of psycopg or SQLAlchemy.
+
+        `client.transaction(Session.begin, work)` runs `work(session)` as the block, and returns its
+        result. `repeatable` then declares that it has no effect outside its transaction. The
+        outermost one runs up to five times, while it is certainly rolled back by ExpiredError, a
+        serialization failure, a deadlock or the mark. `has_mark` declares that every table with
+        numbers that it writes has the mark, so no commit is late.
         """
-        return Transaction(self._commands, begin, independent=independent, can_await=False)
+        terms = Terms(independent, has_mark, repeatable, can_await=False)
+        if work is None:
+            return Transaction(self._commands, begin, terms)
+        return run(run_transaction(self._commands, begin, work, terms))
 
     def feed(
         self,

@@ -51,16 +51,19 @@ class BaseScope:
         current_scope.set(self)
 
     async def _run(self, work: Callable[[Any], object]) -> object:
-        resolve, limit_s = self._commands.io.resolve, self._commands.timeout_s
         self._enter()
         try:
-            result = work(self)
-            while (value := await value_of(resolve, result, limit_s)) is not result:
-                result = value
+            result = await self._result_of(work(self))
         except BaseException as error:
             await self._exit(error)
             raise
         await self._exit(None, result)
+        return result
+
+    async def _result_of(self, result: object) -> object:
+        resolve, limit_s = self._commands.io.resolve, self._commands.timeout_s
+        while (value := await value_of(resolve, result, limit_s)) is not result:
+            result = value
         return result
 
     def _watch(self) -> WatchedWrite:

@@ -1,14 +1,17 @@
 """Runs a transaction of the application's database library inside a scope."""
 
 import asyncio
+import random
 from collections.abc import Callable
-from typing import Any
+from contextlib import AbstractAsyncContextManager, AbstractContextManager
+from typing import Any, NamedTuple
 
 from . import _django
 from ._attempt import Attempt
+from ._callbacks import check_callback
 from ._cancellation import despite_cancellation
-from ._errors import AbortedError, LateCommitError, RolledBack, SeqError, UsageError
-from ._scope import BaseScope
+from ._errors import AbortedError, ExpiredError, LateCommitError, RolledBack, SeqError, UsageError
+from ._scope import BaseScope, scope_of
 from ._transport.blocking_io import run
 from ._transport.commands import Commands
 
@@ -16,6 +19,50 @@ ROLLBACK_STATES = ("40001", "40P01")
 """With a serialization failure or a deadlock, the database says that it did not commit."""
 CAUSES_MAX = 8
 """How many wrapped errors are searched for a SQLSTATE."""
+MYSQL_DEADLOCK, MYSQL_SIGNAL = 1213, 1644
+"""The drivers of MySQL report a number instead of a SQLSTATE."""
+RUNS_MAX = 5
+REPEAT_BACKOFF_S = 0.02
+
+
+class Terms(NamedTuple):
+    is_independent: bool
+    has_mark: bool
+    is_repeatable: bool
+    can_await: bool
+
+
+async def run_transaction(
+    commands: Commands, begin: object, work: Callable[[Any], object], terms: Terms
+) -> object:
+    check_callback("work", work, can_await=terms.can_await)
+    if not callable(begin) or isinstance(
+        begin, AbstractContextManager | AbstractAsyncContextManager
+    ):
+        rule = "a function, such as Session.begin without the parentheses"
+        raise UsageError(f"with work, begin must be {rule}, got {begin!r}")
+    runs_max = RUNS_MAX if terms.is_repeatable and await _is_outermost(commands, terms) else 1
+    count = 0
+    while True:
+        count += 1
+        transaction = BaseTransaction(commands, begin(), terms._replace(is_repeatable=False))
+        try:
+            return await transaction._run_work(work)
+        except Exception as error:
+            may_pass = isinstance(error, ExpiredError) or _is_conflict(error)
+            if count == runs_max or not (may_pass and transaction._is_rolled_back):
+                raise
+        finally:
+            transaction._abort()
+        await commands.io.sleep(random.uniform(0, REPEAT_BACKOFF_S * 2 ** (count - 1)))
+
+
+async def _is_outermost(commands: Commands, terms: Terms) -> bool:
+    if terms.is_independent:
+        return True
+    outer = scope_of(None, independent=False)
+    is_nested = outer is not None and any(it._is_open for it in outer._chain)
+    return not is_nested and not await commands.io.in_django_thread(_django.is_in_transaction)
 
 
 class BaseTransaction(BaseScope):
@@ -23,23 +70,36 @@ class BaseTransaction(BaseScope):
 
     _attempt: Attempt
 
-    def __init__(
-        self, commands: Commands, begin: object, *, independent: bool, can_await: bool
-    ) -> None:
+    def __init__(self, commands: Commands, begin: object, terms: Terms) -> None:
         super().__init__(commands)
-        self._is_async = can_await and hasattr(type(begin), "__aenter__")
+        if terms.is_repeatable:
+            raise UsageError("a with block cannot be repeated: use transaction(begin, work)")
+        self._is_async = terms.can_await and hasattr(type(begin), "__aenter__")
         if not self._is_async and not hasattr(type(begin), "__enter__"):
             rule = "a context manager such as Session.begin(), and async only in seqsvr.asyncio"
             raise UsageError(f"begin must be {rule}, got {begin!r}")
         if hasattr(type(begin), "begin") and hasattr(type(begin), "close"):
             # As a context manager, such a session or connection closes without a commit.
             raise UsageError(f"begin must be a transaction, such as its .begin(), got {begin!r}")
-        self._can_await = can_await
+        self._can_await = terms.can_await
         self._manager: Any = begin
         self._attempt = Attempt(commands)
-        self._is_independent = independent
+        self._is_independent = terms.is_independent
+        self._has_mark = terms.has_mark
+        self._is_rolled_back = False
+        self._result: object = None
         self._session: object = None
         self._settle_error: SeqError | None = None
+
+    async def _run_work(self, work: Callable[[Any], object]) -> object:
+        session = await self._begin()
+        try:
+            self._result = await self._result_of(work(session))
+        except BaseException as error:
+            await self._end(error)
+            raise
+        await self._end(None)
+        return self._result
 
     async def _begin(self) -> object:
         self._enter()
@@ -73,8 +133,9 @@ class BaseTransaction(BaseScope):
         ending = self._commit_or_roll_back(work_error)
         if self._can_await and isinstance(work_error, asyncio.CancelledError):
             ending = despite_cancellation(ending)
-        error, is_rolled_back = await ending
+        error, self._is_rolled_back = await ending
         if self._attempt.has_ended:  # Django has committed, so `error` is that of a hook.
+            self._is_rolled_back = False
             self._claim_rollback(error)
             if self._settle_error:
                 raise self._settle_error from error or self._settle_error.__cause__
@@ -83,9 +144,9 @@ class BaseTransaction(BaseScope):
             return None
         self._attempt.is_stopped, self._attempt.has_ended = error is not None, True
         if error is None:
-            return await self._exit(None)
+            return await self._settle()
         self._claim_rollback(error)  # It proves nothing about the scopes that it will pass.
-        await self._exit(RolledBack() if is_rolled_back else AbortedError())
+        await self._exit(RolledBack() if self._is_rolled_back else AbortedError())
         if isinstance(error, LateCommitError):
             # The error of an independent transaction would claim that this one has committed.
             raise AbortedError("another transaction inside this one committed late") from error
@@ -105,10 +166,17 @@ class BaseTransaction(BaseScope):
             return error
         return None
 
+    async def _settle(self) -> None:
+        try:
+            await self._exit(None, self._result)
+        except LateCommitError:
+            if not self._has_mark:
+                raise
+
     def _settle_at_commit(self) -> None:
         self._attempt.has_ended = True
         try:
-            run(self._exit(None))
+            run(self._settle())
         except SeqError as error:
             self._settle_error = error  # Raising it here would skip the application's hooks.
 
@@ -155,12 +223,20 @@ def _flush_of(session: object) -> Callable[[], object] | None:
 
 def _proves_rollback(error: BaseException, work_error: BaseException | None) -> bool:
     """An error that only wraps that of the work proves nothing: the ROLLBACK may have failed."""
-    if error is work_error or isinstance(error, RolledBack):
-        return True
+    return error is work_error or isinstance(error, RolledBack) or _is_conflict(error, work_error)
+
+
+def _is_conflict(error: BaseException, until: BaseException | None = None) -> bool:
+    """Recognises a serialization failure, which the mark also reports, and a deadlock."""
     for _ in range(CAUSES_MAX):
         if any(getattr(error, name, None) in ROLLBACK_STATES for name in ("sqlstate", "pgcode")):
             return True
-        if error.__cause__ is None or error.__cause__ is work_error:
+        match error.args:
+            case (int(number), str(text)) if number == MYSQL_DEADLOCK or (
+                number == MYSQL_SIGNAL and "a reader has passed" in text
+            ):
+                return True
+        if error.__cause__ is None or error.__cause__ is until:
             break
         error = error.__cause__
     return False

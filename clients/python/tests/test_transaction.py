@@ -2,7 +2,7 @@
 
 import asyncio
 import sqlite3
-from contextlib import asynccontextmanager, closing, nullcontext
+from contextlib import asynccontextmanager, closing, contextmanager, nullcontext
 
 import anyio
 import pytest
@@ -148,3 +148,88 @@ async def test_rollback_that_hangs_is_cancelled_and_frees_nothing(
                 await async_client.write("a", str)
                 request.cancel()
     assert (request.cancelled_caught, gateway.ended()) == (True, {})
+
+
+class Conflict(Exception):
+    sqlstate = "40001"
+
+
+@contextmanager
+def lost_rollback():
+    try:
+        yield
+    except Conflict as error:
+        raise OSError("the ROLLBACK failed") from error
+
+
+@contextmanager
+def conflict_at_commit():
+    yield
+    raise Conflict
+
+
+def runs_of(client, error, begin=nullcontext, **options):
+    runs = []
+
+    def work(_):
+        runs.append(None)
+        if error:
+            raise error
+
+    with pytest.raises(Exception):  # noqa: B017
+        client.transaction(begin, work, **options)
+    return len(runs)
+
+
+@pytest.mark.parametrize(
+    ("error", "begin", "count"),
+    [
+        (Conflict(), nullcontext, 5),
+        (Exception(1213, "Deadlock found"), nullcontext, 5),
+        (Exception(1644, "a reader has passed this number"), nullcontext, 5),
+        (None, conflict_at_commit, 5),
+        (Exception(1644, "leave a tombstone"), nullcontext, 1),
+        (Conflict(), lost_rollback, 1),
+    ],
+)
+def test_repeatable_work_runs_again_only_after_a_certain_rollback(client, error, begin, count):
+    assert runs_of(client, error, begin, repeatable=True) == count
+
+
+def test_only_the_outermost_transaction_repeats_and_only_if_it_may(client):
+    assert runs_of(client, Conflict(), has_mark=True) == 1
+    with client.transaction(nullcontext()):
+        assert runs_of(client, Conflict(), repeatable=True) == 1
+        assert runs_of(client, Conflict(), repeatable=True, independent=True) == 5
+
+
+async def test_expired_work_runs_again_under_a_new_number(gateway, async_client, db, expire):
+    async def work(_):
+        if (seq := await async_client.write("a", insert_into(db))) == 1:
+            expire()
+        return seq
+
+    async with async_client:
+        assert await async_client.transaction(lambda: db, work, repeatable=True) == 2
+    assert rows_of(db) == [(2,)]
+
+
+def test_late_commit_is_a_success_only_with_the_mark(client, expire):
+    @contextmanager
+    def slow_commit():
+        yield
+        expire()
+
+    with pytest.raises(seqsvr.LateCommitError) as caught:
+        client.transaction(slow_commit, lambda _: client.write("a", str), repeatable=True)
+    assert caught.value.result == 1
+    assert client.transaction(slow_commit, lambda _: client.write("a", str), has_mark=True) == 2
+    with client.transaction(slow_commit(), has_mark=True):
+        client.write("a", str)
+
+
+def test_forms_of_transaction_cannot_be_mixed(client):
+    with pytest.raises(TypeError, match="a with block cannot be repeated"):
+        client.transaction(nullcontext(), repeatable=True)
+    with pytest.raises(TypeError, match="without the parentheses"):
+        client.transaction(conflict_at_commit(), str)

@@ -1,17 +1,26 @@
+import { sleep } from '../../base/clock.ts';
 import { SeqError } from '../../base/errors.ts';
+import { backoffMs } from '../../base/random.ts';
 import type { ClientCore } from '../core.ts';
 import type { Counter } from '../counter.ts';
-import { causeOf, closedError, RolledBack } from '../errors.ts';
+import { causeOf, closedError, Expired, RolledBack } from '../errors.ts';
+import { isConflict } from './conflict.ts';
 import { LateCommit } from './late-commit.ts';
-import { checkFunction, parseScopeOptions, type ScopeOptions } from '../options.ts';
+import {
+  checkFunction,
+  parseScopeOptions,
+  parseTransactionOptions,
+  type ScopeOptions,
+  type TransactionOptions,
+} from '../options.ts';
+import { beginOf, type Mysql2Pool, type PgPool } from './pools.ts';
 import { outcomeOf, type Scope, type WorkOutcome, type WriteScope } from './scope.ts';
 import { WorkAttempt, type Failure } from './work-attempt.ts';
 import type { ScopedWrite } from './writer.ts';
 
-/** A serialization failure and a deadlock. With these, the database says that it did not commit. */
-const ROLLBACK_STATES: ReadonlySet<unknown> = new Set(['40001', '40P01']);
-/** How many wrapped errors are searched for a SQLSTATE. */
-const CAUSES_MAX = 8;
+/** How often repeatable work runs at most. */
+const RUNS_MAX = 5;
+const REPEAT_BACKOFF = { baseMs: 20, maxMs: 200 };
 
 /** The statements of a transaction. `tx` is what the database library passes to its own callback. */
 export type Work<Tx, Result> = (tx: Tx) => Result | PromiseLike<Result>;
@@ -45,23 +54,48 @@ export async function runScope<Result>(
 }
 
 /** Does SeqClient.transaction(). */
-export class Transaction<Tx, Result> {
+export async function runTransaction<Tx, Result>(
+  core: ClientCore,
+  { begin, work }: { begin: Begin<Tx, Result> | PgPool<Tx> | Mysql2Pool<Tx>; work: Work<Tx, Result> },
+  options: TransactionOptions,
+): Promise<Result> {
+  checkFunction(work, 'work');
+  const isPool = typeof begin !== 'function';
+  const start = isPool ? beginOf(begin) : begin;
+  const { choice = isPool ? 'independent' : undefined, isRepeatable, hasMark } = parseTransactionOptions(options);
+  const { scopes } = core.writer;
+  const { clock, random } = core.config;
+  const outer = choice === undefined ? scopes.innermost : scopes.select(choice);
+  const runsMax = isRepeatable && !outer?.isInTransaction ? RUNS_MAX : 1;
+  for (let attempt = 0; ; attempt++) {
+    const transaction = new Transaction(core, work);
+    try {
+      return await transaction.run(start, outer);
+    } catch (error) {
+      if (hasMark && LateCommit.is(error)) return error.result as Result;
+      const mayPass = transaction.isRolledBack && (Expired.is(error) || isConflict(error));
+      if (!mayPass || attempt + 1 === runsMax) throw error;
+    }
+    await sleep(clock, Math.ceil(backoffMs(random, { attempt, ...REPEAT_BACKOFF })));
+  }
+}
+
+/** One call of `begin`. */
+class Transaction<Tx, Result> {
+  /** Whether it certainly did not commit. */
+  isRolledBack = false;
   readonly #core: ClientCore;
   readonly #work: Work<Tx, Result>;
   #last: Run<Result> | undefined;
   #hasEnded = false;
 
   constructor(core: ClientCore, work: Work<Tx, Result>) {
-    checkFunction(work, 'work');
     this.#core = core;
     this.#work = work;
   }
 
-  run(begin: Begin<Tx, Result>, options: ScopeOptions): Promise<Result> {
-    checkFunction(begin, 'begin');
-    const { scopes } = this.#core.writer;
-    const choice = parseScopeOptions(options);
-    const scope = open(this.#core, choice === undefined ? scopes.innermost : scopes.select(choice), 'begin');
+  run(begin: Begin<Tx, Result>, outer: ClientScope | undefined): Promise<Result> {
+    const scope = open(this.#core, outer, 'begin');
     return runIn(this.#core, scope, () => this.#begin(begin, scope));
   }
 
@@ -75,9 +109,9 @@ export class Transaction<Tx, Result> {
         return running;
       });
     } catch (error) {
-      const isRolledBack = provesRollback(error, this.#last?.failure);
-      this.#endLast(isRolledBack ? 'rolledBack' : 'failed');
-      throw isRolledBack ? new RolledBack(reportOf(error)) : reportOf(error);
+      this.isRolledBack = provesRollback(error, this.#last?.failure);
+      this.#endLast(this.isRolledBack ? 'rolledBack' : 'failed');
+      throw this.isRolledBack ? new RolledBack(reportOf(error)) : reportOf(error);
     } finally {
       this.#hasEnded = true;
     }
@@ -155,14 +189,7 @@ async function finish(due: Record<WorkOutcome, ScopedWrite<Counter>[]>): Promise
 
 /** An error that only wraps that of the work proves nothing, because it may report a failed ROLLBACK. */
 function provesRollback(error: unknown, ofWork: Failure | undefined): boolean {
-  if (RolledBack.is(error) || (ofWork !== undefined && error === ofWork.error)) return true;
-  let next = error;
-  for (let depth = 0; depth < CAUSES_MAX && next !== ofWork?.error; depth++) {
-    const { code, sqlState, originalCode, cause, original } = (next ?? {}) as Record<string, unknown>;
-    if ([code, sqlState, originalCode].some((state) => ROLLBACK_STATES.has(state))) return true;
-    next = cause ?? original;
-  }
-  return false;
+  return RolledBack.is(error) || (ofWork !== undefined && error === ofWork.error) || isConflict(error, ofWork?.error);
 }
 
 /** The LateCommit of an independent transaction inside the work would claim that this one has committed. */

@@ -103,16 +103,18 @@ const SCENARIOS = {
 
   serializationFailure: () => observeFailure((message) => sendScoped({ ...message, body: 'conflict' })),
 
-  /** Returns whether a passed number and an invalid one count as retryable. */
+  /** Returns whether a transaction is repeated for a passed number, and for an invalid one. */
   async rejections(): Promise<unknown[]> {
-    const { isRetryable } = await import(join(process.argv[2]!, 'retryable.js'));
     const message = newMessage();
     await pool.query(readFileSync(join(MARK_FOLDER, 'mark-postgresql.sql'), 'utf8'));
     await pool.query("CALL seqsvr_mark.protect('inboxes', 'messages', 'inbox', 'seq')");
     await pool.query('CALL seqsvr_mark.raise_inboxes($1, 5)', [message.inbox]);
-    const attempts = [5n, 0n].map((seq) =>
-      transaction(async (tx) => insert(tx, { ...message, seq })).catch(isRetryable),
-    );
+    const attempts = [5n, 0n].map(async (seq) => {
+      let runCount = 0;
+      const work = async (tx: unknown) => (runCount++, insert(tx, { ...message, seq }));
+      await Promise.allSettled([client.transaction(transaction, work, { repeatable: true })]);
+      return runCount > 1;
+    });
     const verdicts = await Promise.all(attempts);
     await pool.query("CALL seqsvr_mark.unprotect('inboxes', 'messages')");
     return verdicts;

@@ -1,7 +1,6 @@
 import { cpSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { blocksOf } from '../../harness/blocks.ts';
-import { markBlock } from '../../harness/processes/mark-database.ts';
 import { type Command, run } from '../../harness/processes/run.ts';
 import { projectRoot } from '../../harness/project-root.ts';
 import { HERE, installNodePackages, WORK } from '../languages/language.ts';
@@ -47,7 +46,6 @@ async function build(): Promise<void> {
   const blocksUnder = (heading: string) => blocksOf(sections.find((section) => section.startsWith(`${heading}\n`))!);
   for (const stack of STACKS) {
     cpSync(join(SOURCES, `${stack.toLowerCase()}.mjs`), join(RECIPES, stack, 'stack.mjs'));
-    writeFileSync(join(RECIPES, stack, 'retryable.ts'), markBlock('function isRetryable'));
     for (const { text } of ['Setup', 'A late commit', stack].flatMap(blocksUnder))
       writeFileSync(join(RECIPES, stack, /^\/\/ (\w+\.ts)\n/.exec(text)![1]!), text);
   }

@@ -2,6 +2,7 @@
 
 import os
 import re
+from contextlib import nullcontext
 from pathlib import Path
 
 import redis
@@ -20,7 +21,16 @@ def recipe(words, /, **names):
     return list(names.values())[-1]
 
 
-is_retryable = recipe("def is_retryable")
+def is_retryable(error):
+    """Whether a repeatable transaction runs again after this error."""
+    runs = []
+
+    def work(_):
+        runs.append(None)
+        raise error
+
+    error_of(lambda: client.transaction(nullcontext, work, repeatable=True))
+    return len(runs) > 1
 
 
 def error_of(call):

@@ -1,5 +1,12 @@
 import { expect } from 'chai';
-import { type Begin, Expired, LateCommit, RolledBack, type Work } from '../../../../src/client/client.ts';
+import {
+  type Begin,
+  Expired,
+  LateCommit,
+  RolledBack,
+  type TransactionOptions,
+  type Work,
+} from '../../../../src/client/client.ts';
 import { expectIdle } from '../../../harness/idle.ts';
 import { ScriptedWrites, WRITE_TIMEOUT_MS } from '../scripted-writes.ts';
 
@@ -74,6 +81,68 @@ describe('client/writing/transaction', () => {
         WRITE_TIMEOUT_MS,
       ),
     ).to.equal(1n);
+  });
+
+  describe('with repeatable', () => {
+    const conflict = Object.assign(new Error('a reader has passed'), { code: '40001' });
+    const runsOf = async (error: unknown, begin = database, options: TransactionOptions = { repeatable: true }) => {
+      let count = 0;
+      const work = () => (count++, error && Promise.reject(error));
+      await caught(cluster.client.transaction(begin, work, options));
+      return count;
+    };
+    const passing = async <Value>(call: Promise<Value>) => {
+      while ((await cluster.after(call, 100)) === 'pending');
+      return call;
+    };
+
+    it('runs the work up to five times, but only after a certain rollback that may pass', async () => {
+      const lostRollback: Begin<object> = (run) =>
+        run(session).catch((cause) => Promise.reject(new Error('', { cause })));
+      const failsCommit =
+        (error: Error): Begin<object> =>
+        (run) =>
+          run(session).then(() => Promise.reject(error));
+      const counts = [
+        runsOf(conflict),
+        runsOf(new Error('wrapped', { cause: { sqlState: '40001' } })),
+        runsOf(undefined, failsCommit(conflict)),
+        runsOf(failure),
+        runsOf(conflict, lostRollback),
+        runsOf(undefined, failsCommit(failure)),
+        runsOf(conflict, database, { hasMark: true }),
+      ];
+      expect(await passing(Promise.all(counts))).to.deep.equal([5, 5, 5, 1, 1, 1, 1]);
+    });
+
+    it('repeats only as the outermost transaction', async () => {
+      const inner = async () => [
+        await runsOf(conflict),
+        await runsOf(conflict, database, { repeatable: true, independent: true }),
+      ];
+      expect(await passing(transaction(inner))).to.deep.equal([1, 5]);
+    });
+
+    it('runs expired work again under a new number', async () => {
+      const work = () => insert().then((seq) => (seq === 1n ? cluster.sleep(WRITE_TIMEOUT_MS * 0.95) : undefined));
+      await passing(cluster.client.transaction(database, work, { repeatable: true }));
+      expect([...statements, ...cluster.ended]).to.deep.equal([
+        'INSERT',
+        'ROLLBACK',
+        'INSERT',
+        'COMMIT',
+        'cancel 1',
+        'settle 2',
+      ]);
+    });
+
+    it('counts a late commit as a success only with hasMark', async () => {
+      for (const seq of [1n, 2n]) cluster.verdicts.set(seq, 'late');
+      const outcomeWith = (options: TransactionOptions) =>
+        cluster.after(cluster.client.transaction(database, () => insert(), options));
+      expect(LateCommit.is(await outcomeWith({ repeatable: true }))).to.equal(true);
+      expect(await outcomeWith({ hasMark: true })).to.equal(2n);
+    });
   });
 
   // Checks rule 46.

@@ -84,6 +84,10 @@ final class Scope {
     }
   }
 
+  boolean isNested() {
+    return parent != null;
+  }
+
   boolean isInOpenTransaction() {
     return outcome == null && !attempts.isEmpty();
   }

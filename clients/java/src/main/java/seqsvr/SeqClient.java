@@ -101,6 +101,18 @@ public final class SeqClient implements AutoCloseable {
     }
   }
 
+  /** Declares something about the work of a {@link #transaction}. */
+  public enum TxOption {
+    /**
+     * The work has no effect outside its transaction. The outermost transaction then runs up to
+     * five times, while it is certainly rolled back by ExpiredException, a serialization failure, a
+     * deadlock or the mark.
+     */
+    REPEATABLE,
+    /** Every table with numbers that the work writes has the mark, so no commit is late. */
+    HAS_MARK
+  }
+
   /** A counter, and the number that a record has in it. */
   public record Numbered(Counter counter, long seq) {
     @Override
@@ -444,10 +456,11 @@ public final class SeqClient implements AutoCloseable {
    * @throws LateCommitException if the COMMIT itself was late. Do NOT repeat the transaction.
    */
   public <Tx, Result, Failure extends Exception> Result transaction(
-      Begin<Tx, Failure> begin, TxWork<Tx, Result, Failure> work)
+      Begin<Tx, Failure> begin, TxWork<Tx, Result, Failure> work, TxOption... options)
       throws Failure, InterruptedException {
     Objects.requireNonNull(begin, NO_CALLBACK);
-    return new Transaction<>(this, Objects.requireNonNull(work, NO_CALLBACK)).run(begin);
+    Objects.requireNonNull(work, NO_CALLBACK);
+    return Transaction.run(this, begin, work, List.of(options));
   }
 
   /**

@@ -4,11 +4,15 @@ import java.io.Flushable;
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
 import java.sql.SQLException;
+import java.util.List;
 import java.util.Set;
+import java.util.concurrent.ThreadLocalRandom;
 import seqsvr.Pending.Outcome;
 import seqsvr.SeqClient.Begin;
+import seqsvr.SeqClient.ExpiredException;
 import seqsvr.SeqClient.LateCommitException;
 import seqsvr.SeqClient.RolledBack;
+import seqsvr.SeqClient.TxOption;
 import seqsvr.SeqClient.TxWork;
 
 /** One call of transaction: a scope around begin, and a nested one for each run of the work. */
@@ -18,6 +22,9 @@ final class Transaction<Tx, Result, Failure extends Exception> {
 
   /** How many wrapped exceptions are searched for a SQLSTATE. */
   private static final int CAUSES_MAX = 8;
+
+  private static final int RUNS_MAX = 5;
+  private static final long REPEAT_BACKOFF_MS = 20;
 
   private static final String UNAWAITED = "begin must call run, and return only after it";
 
@@ -33,28 +40,57 @@ final class Transaction<Tx, Result, Failure extends Exception> {
   private final Scope outer;
   private final TxWork<Tx, Result, Failure> work;
   private final boolean waitsForSpring;
+  private final boolean hasMark;
   private volatile RuntimeException settleError;
   private volatile Run last;
   private volatile boolean hasEnded;
+  private boolean isRolledBack;
 
-  Transaction(SeqClient client, TxWork<Tx, Result, Failure> work) {
+  private Transaction(SeqClient client, TxWork<Tx, Result, Failure> work, boolean hasMark) {
+    this.hasMark = hasMark;
     this.outer = new Scope(client);
     this.work = work;
     this.waitsForSpring = client.waitsForSpring();
   }
 
-  Result run(Begin<Tx, Failure> begin) throws Failure, InterruptedException {
+  static <Tx, Result, Failure extends Exception> Result run(
+      SeqClient client,
+      Begin<Tx, Failure> begin,
+      TxWork<Tx, Result, Failure> work,
+      List<TxOption> options)
+      throws Failure, InterruptedException {
+    for (int count = 1; ; count++) {
+      var transaction = new Transaction<>(client, work, options.contains(TxOption.HAS_MARK));
+      boolean isOutermost = !transaction.waitsForSpring && !transaction.outer.isNested();
+      try {
+        return transaction.run(begin);
+      } catch (Exception error) {
+        boolean mayPass = error instanceof ExpiredException || isConflict(error, null);
+        boolean mayRepeat =
+            options.contains(TxOption.REPEATABLE) && isOutermost && count < RUNS_MAX;
+        if (!mayRepeat || !mayPass || !transaction.isRolledBack) throw error;
+      }
+      Thread.sleep(ThreadLocalRandom.current().nextLong(REPEAT_BACKOFF_MS << (count - 1)));
+    }
+  }
+
+  private Result run(Begin<Tx, Failure> begin) throws Failure, InterruptedException {
     try {
       outer.within(() -> {
         begin.around(this::runWork);
         return null;
       });
     } catch (Throwable error) {
+      isRolledBack = provesRollback(error) && (last == null || !last.isSettled);
       throw fail(provesRollback(error) ? Outcome.ROLLED_BACK : Outcome.FAILED, error);
     }
     if (last != null && last.error != null) throw fail(Outcome.FAILED, last.error);
     if (last == null || !last.hasSucceeded) throw fail(Outcome.FAILED, Errors.invalid(UNAWAITED));
-    end(Outcome.SUCCEEDED, last.result);
+    try {
+      end(Outcome.SUCCEEDED, last.result);
+    } catch (LateCommitException late) {
+      if (!hasMark) throw late;
+    }
     if (settleError != null) throw settleError;
     return last.result;
   }
@@ -95,9 +131,13 @@ final class Transaction<Tx, Result, Failure extends Exception> {
   private boolean provesRollback(Throwable error) {
     Throwable ofWork = last == null ? null : last.error;
     if (error == ofWork) return error.getSuppressed().length == last.suppressedCount;
-    if (error instanceof RolledBack) return true;
+    return error instanceof RolledBack || isConflict(error, ofWork);
+  }
+
+  /** Recognises a serialization failure, which the mark also reports, and a deadlock. */
+  private static boolean isConflict(Throwable error, Throwable until) {
     Throwable next = error;
-    for (int depth = 0; depth < CAUSES_MAX && next != null && next != ofWork; depth++) {
+    for (int depth = 0; depth < CAUSES_MAX && next != null && next != until; depth++) {
       if (next instanceof SQLException sql
           && ROLLBACK_STATES.contains(String.valueOf(sql.getSQLState()))) return true;
       next = next.getCause();
@@ -165,7 +205,7 @@ final class Transaction<Tx, Result, Failure extends Exception> {
       try {
         outer.settleHeld(result);
       } catch (RuntimeException error) {
-        settleError = error;
+        if (!hasMark || !(error instanceof LateCommitException)) settleError = error;
       }
     }
 

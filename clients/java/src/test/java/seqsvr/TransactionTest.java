@@ -4,13 +4,20 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static seqsvr.FakeGateway.LASTS_MS;
+import static seqsvr.SeqClient.TxOption.HAS_MARK;
+import static seqsvr.SeqClient.TxOption.REPEATABLE;
 
 import java.io.Closeable;
 import java.io.Flushable;
 import java.io.IOException;
+import java.sql.SQLException;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
 import org.junit.jupiter.api.Test;
+import seqsvr.SeqClient.Begin;
 import seqsvr.SeqClient.ExpiredException;
+import seqsvr.SeqClient.LateCommitException;
+import seqsvr.SeqClient.TxOption;
 
 /** Tests what is specific to Java. The scenarios of all languages run against a cluster. */
 class TransactionTest extends ClientFixture {
@@ -49,6 +56,65 @@ class TransactionTest extends ClientFixture {
         IllegalArgumentException.class,
         "INVALID_ARGUMENT",
         () -> client.transaction(run -> {}, this::fail));
+  }
+
+  @Test
+  void repeatableWorkRunsAgainOnlyAfterACertainRollbackThatMayPass() {
+    assertEquals(5, runsOf(this::begin, "40001", REPEATABLE));
+    assertEquals(5, runsOf(this::begin, "40P01", REPEATABLE));
+    assertEquals(1, runsOf(this::begin, "23505", REPEATABLE));
+    assertEquals(1, runsOf(this::loseRollback, "40001", REPEATABLE));
+    assertEquals(1, runsOf(this::begin, "40001", HAS_MARK));
+  }
+
+  @Test
+  void onlyTheOutermostTransactionRepeats() throws Exception {
+    assertEquals(
+        1, (int) client.transaction(this::begin, _ -> runsOf(this::begin, "40001", REPEATABLE)));
+  }
+
+  @Test
+  void expiredWorkRunsAgainUnderANewNumber() throws Exception {
+    client.transaction(
+        this::begin,
+        _ ->
+            client.write(
+                A,
+                seq -> {
+                  flushMs = saved.isEmpty() ? LASTS_MS * 91 / 100 : 0;
+                  saved.add(seq);
+                }),
+        REPEATABLE);
+    assertEnded(1, 1);
+  }
+
+  @Test
+  void lateCommitIsASuccessOnlyWithTheMark() throws Exception {
+    Begin<Object, RuntimeException> slowCommit =
+        run -> {
+          run.accept(null);
+          nowMs.addAndGet(2 * LASTS_MS);
+        };
+    assertThrows(
+        LateCommitException.class,
+        () -> client.transaction(slowCommit, _ -> client.write(A, saved::add), REPEATABLE));
+    long seq = client.transaction(slowCommit, _ -> client.write(A, saved::add), HAS_MARK);
+    assertEquals(saved.get(1), seq);
+  }
+
+  private <Tx> int runsOf(Begin<Tx, Exception> begin, String sqlState, TxOption option) {
+    var count = new AtomicInteger();
+    assertThrows(
+        SQLException.class,
+        () ->
+            client.transaction(
+                begin,
+                _ -> {
+                  count.incrementAndGet();
+                  throw new SQLException("rejected", sqlState);
+                },
+                option));
+    return count.get();
   }
 
   private void begin(Consumer<Flushable> run) {
