@@ -9,7 +9,7 @@ export const API_FOLDER = join('dist', 'api');
 /** TypeDoc needs an older TypeScript than ours, so npm fetches both just for this command. */
 const TYPEDOC_PACKAGES = ['typedoc@0.28.20', 'typescript@6.0.3'];
 /** The package's entry points (`exports` in package.json). */
-const ENTRY_POINTS = ['src/client/client.ts', 'src/client/testing.ts', 'src/mark/mark.ts'];
+const ENTRY_POINTS = ['src/client/client.ts', 'src/client/device.ts', 'src/client/testing.ts', 'src/mark/mark.ts'];
 /** Types that the API mentions but callers never need to name. Any other unexported type fails the build. */
 const UNNAMED = ['ERRORS', 'Redirect', 'SeenVersion', 'Transport', 'Instant', 'RoutingTable'];
 const DOCUMENTED_KINDS = ['Class', 'Interface', 'TypeAlias', 'Function', 'Variable', 'Method', 'Accessor'];

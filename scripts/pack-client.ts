@@ -12,14 +12,14 @@ const IMPORT = /(?:^(?:import|export)\b[^;'"]*?\bfrom |^import |\bimport\()['"](
 const README = `# seqsvr-client
 
 The Node client of seqsvr, without the servers: \`import { SeqClient } from 'seqsvr-client'\`.
-\`seqsvr-client/mark\` installs the mark in your database.
+\`seqsvr-client/mark\` installs the mark in your database, and \`seqsvr-client/device\` syncs a browser.
 Its manual is docs/client.md in the package \`seqsvr\`, which also has the test server.
 `;
 
 const { version, license, type, engines, main, types, exports, sideEffects, dependencies } = JSON.parse(
   readFileSync(join(root, 'package.json'), 'utf8'),
 );
-const entries = { '.': exports['.'], './mark': exports['./mark'] };
+const entries = { '.': exports['.'], './device': exports['./device'], './mark': exports['./mark'] };
 const entryFiles = Object.values(entries).flatMap((entry) => Object.values<string>(entry));
 const files = new Set(entryFiles.map((file) => posix.normalize(file)));
 const packages = new Set<string>();
@@ -40,7 +40,7 @@ const manifest = {
   engines,
   main,
   types,
-  typesVersions: { '*': { mark: [entries['./mark'].types] } },
+  typesVersions: { '*': { device: [entries['./device'].types], mark: [entries['./mark'].types] } },
   exports: { ...entries, './package.json': './package.json' },
   sideEffects,
   dependencies: Object.fromEntries(Object.entries(dependencies).filter(([name]) => packages.has(name))),

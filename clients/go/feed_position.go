@@ -69,16 +69,17 @@ type skip struct {
 
 // checksumOf returns eight hexadecimal digits that are the same in all libraries.
 func checksumOf(id reflect.Value) string {
-	var bytes []byte
+	return fmt.Sprintf("%08x", crc32.ChecksumIEEE(bytesOfID(id)))
+}
+
+func bytesOfID(id reflect.Value) []byte {
 	switch id.Kind() {
 	case reflect.Slice:
-		bytes = id.Bytes()
+		return id.Bytes()
 	case reflect.String:
-		bytes = []byte(id.String())
-	default:
-		bytes = fmt.Appendf(nil, "%d", id.Interface())
+		return []byte(id.String())
 	}
-	return fmt.Sprintf("%08x", crc32.ChecksumIEEE(bytes))
+	return fmt.Appendf(nil, "%d", id.Interface())
 }
 
 // parseDevicePosition parses what a device has passed to a feed, for the id with this checksum.

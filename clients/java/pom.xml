@@ -26,6 +26,13 @@
       <version>${spring.version}</version>
       <scope>provided</scope>
     </dependency>
+    <!-- Only SyncServlet needs it, and a servlet container brings it. -->
+    <dependency>
+      <groupId>jakarta.servlet</groupId>
+      <artifactId>jakarta.servlet-api</artifactId>
+      <version>6.1.0</version>
+      <scope>provided</scope>
+    </dependency>
     <dependency>
       <groupId>org.springframework</groupId>
       <artifactId>spring-jdbc</artifactId>

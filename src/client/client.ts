@@ -28,13 +28,15 @@ import {
   replaceTls,
   type ScopeOptions,
   splitWriteOptions,
+  type TransactionOptions,
   type UidCallOptions,
   type WriteManyOptions,
 } from './options.ts';
 import { type EarlyRange, type StableRange, type WatchOf, type WatchOptionsOf } from './reading/reader.ts';
 import { ensureTable, retry } from './retry.ts';
+import type { Mysql2Pool, PgPool } from './writing/pools.ts';
 import type { Scope } from './writing/scope.ts';
-import { type Begin, runScope, Transaction, type Work } from './writing/transaction.ts';
+import { type Begin, runScope, runTransaction, type Work } from './writing/transaction.ts';
 import { CURRENT, type CurrentSeq, NEXT, rangeOp, type SeqRange } from './transport/operations.ts';
 import { type Reservations, type StoreRecords } from './writing/writer.ts';
 
@@ -45,6 +47,8 @@ export type { Random } from '../base/random.ts';
 export type { Version } from '../model/version.ts';
 export type { VisibilityCheck } from './core.ts';
 export type { Counter, Stability } from './counter.ts';
+export type { NodeRequest, SyncEndpoint } from './endpoint/endpoint.ts';
+export type { Access, EndpointOptions } from './endpoint/options.ts';
 export { Expired, RolledBack } from './errors.ts';
 export type { IdFailure, IdPage, SyncManyResult } from './feed/batch-poll.ts';
 export type { Feed, SyncOptions } from './feed/feed.ts';
@@ -52,6 +56,7 @@ export type { Awaitable, FeedCursors, FeedId, FeedOptions, IdCursor, RowsRequest
 export type { Page } from './feed/paging.ts';
 export { positionOf, resumeAt } from './feed/position.ts';
 export { LateCommit } from './writing/late-commit.ts';
+export type { Mysql2Pool, PgPool } from './writing/pools.ts';
 export type { Scope } from './writing/scope.ts';
 export type { Begin, Work } from './writing/transaction.ts';
 export type { Reservation, Reservations, StoreRecord, StoreRecords } from './writing/writer.ts';
@@ -80,6 +85,7 @@ export type {
   SettleOptions,
   StabilityOptions,
   StableOptions,
+  TransactionOptions,
   UidCallOptions,
   WriteManyOptions,
   WriteOptions,
@@ -242,7 +248,8 @@ export class SeqClient {
 
   /**
    * Runs `work` in a transaction of your database library, and settles the writes of every client in it after the
-   * commit: `client.transaction((run) => db.transaction(run), work)`. Resolves with the result of `work`.
+   * commit: `client.transaction((run) => db.transaction(run), work)`. Resolves with the result of `work`. `begin` may
+   * also be a pool of `pg` or `mysql2/promise`. Such a transaction has its own connection, so it is never nested.
    *
    * Before the commit it awaits running writes, and calls `tx.flush()` if that exists. It rolls back with Expired if a
    * number has under a tenth of its time left. Once `work` has failed, its writes reject with ABORTED instead of
@@ -253,11 +260,11 @@ export class SeqClient {
    * with INVALID_ARGUMENT if `begin` does not await `run`. Nesting, limits and CLOSED are as in scope().
    */
   async transaction<Tx, Result>(
-    begin: Begin<Tx, Result>,
+    begin: Begin<Tx, Result> | PgPool<Tx> | Mysql2Pool<Tx>,
     work: Work<Tx, Result>,
-    options: ScopeOptions = {},
+    options: TransactionOptions = {},
   ): Promise<Result> {
-    return new Transaction(this.#core, work).run(begin, options);
+    return runTransaction(this.#core, { begin, work }, options);
   }
 
   /**

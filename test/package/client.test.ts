@@ -150,6 +150,11 @@ describe('the seqsvr-client package', function () {
     expect(await node(['mark.mjs'], { at })).to.equal('true');
   });
 
+  it('has the module for devices', async () => {
+    const program = "import * as device from 'seqsvr-client/device'; console.log(Object.keys(device).join());";
+    expect(await node([save('device.js', program)])).to.equal('Copy,SyncRefused,follow');
+  });
+
   it("works under Node's permission model", async () => {
     const flag = process.allowedNodeEnvironmentFlags.has('--permission') ? '--permission' : '--experimental-permission';
     const net = process.allowedNodeEnvironmentFlags.has('--allow-net') ? ['--allow-net'] : [];

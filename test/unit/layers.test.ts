@@ -59,6 +59,8 @@ const PURE = [
   /^alloc\/readers\//,
   /^store\/snapshot\/restart-state/,
 ];
+/** It runs in browsers, and so imports nothing. */
+const DEVICE = 'client/device.ts';
 const IMPURE = /\bawait\b|\basync\b|\bsystemClock\b|\bsystemRandom\b|['"]node:(?!crypto)/;
 const CLOCK_OR_DICE = new RegExp(
   String.raw`\bDate\.|\bnew Date\b|\bperformance\.|\bhrtime\b|\bset(Timeout|Interval|Immediate)\b` +
@@ -115,13 +117,18 @@ describe('the layering of src', () => {
     expect(wrong).to.deep.equal([]);
   });
 
+  it('lets the module for devices import nothing', () => {
+    expect(sources.map(({ path }) => path)).to.include(DEVICE);
+    expect(imports.filter(({ path }) => path === DEVICE)).to.deep.equal([]);
+  });
+
   it('keeps clocks and randomness in base', () => {
-    expect(offences(handMade, (path) => !path.startsWith('base/'), CLOCK_OR_DICE)).to.deep.equal([]);
+    expect(offences(handMade, (path) => !path.startsWith('base/') && path !== DEVICE, CLOCK_OR_DICE)).to.deep.equal([]);
   });
 
   it('creates timers only in base/clock.ts, because Node timers overflow beyond 24.8 days', () => {
     const timers = /\bset(Timeout|Interval)\b|\bAbortSignal\.timeout|node:timers/;
-    expect(offences(handMade, (path) => path !== 'base/clock.ts', timers)).to.deep.equal([]);
+    expect(offences(handMade, (path) => path !== 'base/clock.ts' && path !== DEVICE, timers)).to.deep.equal([]);
   });
 
   it('uses systemClock and systemRandom only in base, cli, daemon, client and testing', () => {

@@ -4,6 +4,8 @@ import pkgutil as _pkgutil
 
 from . import asyncio as asyncio
 from ._client import Client, Reservation, Scope, Transaction
+from ._endpoint.exchange import Access
+from ._endpoint.frameworks import AsyncEndpoint, Endpoint
 from ._errors import (
     CursorAheadError,
     ExpiredError,
@@ -26,9 +28,12 @@ from ._transport.commands import Counter
 __path__ = _pkgutil.extend_path(__path__, __name__)
 
 __all__ = [
+    "Access",
+    "AsyncEndpoint",
     "Client",
     "Counter",
     "CursorAheadError",
+    "Endpoint",
     "ExpiredError",
     "Feed",
     "Follow",

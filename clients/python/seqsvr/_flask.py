@@ -1,13 +1,24 @@
-"""Finds the open transaction of Flask-SQLAlchemy. It never imports Flask."""
+"""Finds the session of Flask-SQLAlchemy. It never imports Flask."""
 
 import sys
+from typing import Any
 
 
 def is_in_transaction() -> bool:
-    """Tells whether `db.session` of this application context has one. It creates no session."""
+    return any(session.in_transaction() for session in _sessions())
+
+
+def close_session() -> None:
+    """Returns its connection to the pool, and forgets the entities that it has loaded."""
+    for session in _sessions():
+        session.close()
+
+
+def _sessions() -> list[Any]:
+    """Returns `db.session` of this application context, if it exists. It creates none."""
     if "flask_sqlalchemy" not in sys.modules or not sys.modules["flask"].has_app_context():
-        return False
+        return []
     db = sys.modules["flask"].current_app.extensions.get("sqlalchemy")
     # Older versions register another object, and tests may replace the scoped session.
     registry = getattr(getattr(db, "session", None), "registry", None)
-    return bool(registry and registry.has() and registry().in_transaction())
+    return [registry()] if registry and registry.has() else []

@@ -10,6 +10,8 @@ import redis.asyncio
 
 from ._callbacks import check_callback
 from ._context import callers_context
+from ._endpoint.exchange import Access, Rules
+from ._endpoint.frameworks import AsyncEndpoint
 from ._errors import LateCommitError, SeqError, UsageError, or_valkey
 from ._feed.batch_poll import BatchPoll, Cursors
 from ._feed.grouped_follow import Group, GroupedFollow
@@ -30,7 +32,7 @@ from ._feed.table import (
 from ._limiter import Limiter
 from ._scope import BaseScope
 from ._subscriptions import Range, Subscriber, Subscriptions
-from ._transaction import BaseTransaction
+from ._transaction import BaseTransaction, Terms, run_transaction
 from ._transport.async_io import AsyncIo, forget_closed_loops
 from ._transport.commands import DEFAULT_TIMEOUT_S, Commands, Counter
 from ._transport.failover import Failover
@@ -38,6 +40,8 @@ from ._transport.guard import Guard
 from ._transport.io import PerProcess, Work
 from ._visibility import IsVisible, VisibilityCheck
 from ._writer import BaseReservation, Write, reserve, unwrap_result
+
+type Manager[T] = AbstractAsyncContextManager[T] | AbstractContextManager[T]
 
 __all__ = ["Client", "Feed", "Follow", "Reader", "Reservation", "Scope", "Transaction"]
 
@@ -151,18 +155,38 @@ class Client:
         )
         return await write.run()
 
+    @overload
     def transaction[T](
+        self, begin: Manager[T], *, independent: bool = False, has_mark: bool = False
+    ) -> Transaction[T]: ...
+    @overload
+    def transaction[T, R](
         self,
-        begin: AbstractAsyncContextManager[T] | AbstractContextManager[T],
+        begin: Callable[[], Manager[T]],
+        work: Callable[[T], Awaitable[R]],
         *,
         independent: bool = False,
-    ) -> Transaction[T]:
-        """Does `seqsvr.Client.transaction`, with `async with`.
+        has_mark: bool = False,
+        repeatable: bool = False,
+    ) -> Work[R]: ...
+    def transaction(
+        self,
+        begin: object,
+        work: Callable[[Any], object] | None = None,
+        *,
+        independent: bool = False,
+        has_mark: bool = False,
+        repeatable: bool = False,
+    ) -> object:
+        """Does `seqsvr.Client.transaction`, with `async with`, or with `await` if there is `work`.
 
         A cancellation in the block rolls back and frees the numbers. One during the COMMIT lets
         them expire, and one after it still settles.
         """
-        return Transaction(self._commands, begin, independent=independent, can_await=True)
+        terms = Terms(independent, has_mark, repeatable, can_await=True)
+        if work is None:
+            return Transaction(self._commands, begin, terms)
+        return run_transaction(self._commands, begin, work, terms)
 
     def feed(
         self,
@@ -359,6 +383,14 @@ class Feed:
         database. It ends with `break`, or with `aclose` of the follow or the client.
         """
         return Follow(self._table, id, cursor, self._open_groups)
+
+    def endpoint(
+        self,
+        authorize: Callable[[Any], Awaitable[Access | None] | Access | None],
+        to_json: Callable[[Any, Access], object],
+    ) -> AsyncEndpoint:
+        """Does `seqsvr.Feed.endpoint`. `authorize` may be async, for the feed's `timeout_s`."""
+        return AsyncEndpoint(Rules(self._table, authorize, to_json))
 
     def close(self) -> None:
         """Does `seqsvr.Feed.close`, for all event loops. The loop of each follow raises CLOSED."""

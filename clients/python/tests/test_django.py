@@ -1,4 +1,6 @@
 import contextlib
+import inspect
+import json
 import sqlite3
 
 import django
@@ -9,7 +11,7 @@ from django.conf import settings
 from django.core.handlers.base import BaseHandler
 from django.db import connection, transaction
 from django.db.transaction import Atomic, atomic
-from django.test import TestCase
+from django.test import RequestFactory, TestCase
 from support import fail, until
 
 import seqsvr
@@ -326,3 +328,16 @@ def test_commit_retries_a_wrong_cluster_only_for_its_first_settle(gateway, clien
         gateway.hang_up()
     # A retried settle makes 12 attempts, and each of the others at most 2.
     assert settles == [] and len(gateway.got["INFO"]) < 40
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_endpoint_stays_outside_atomic_requests(gateway, client, monkeypatch, is_async):
+    gateway.script["SEQ.STABLE"] = [[["a", 1, 1, 7, []]]] * 10
+    monkeypatch.setitem(connection.settings_dict, "ATOMIC_REQUESTS", True)
+    own = seqsvr.asyncio.Client(redis.asyncio.Redis(**gateway.address)) if is_async else client
+    feed = own.feed(lambda id, after, limit: [{"seq": 1}][after:])
+    endpoint = feed.endpoint(lambda _: seqsvr.Access("ada", "a"), lambda row, _: row)
+    view = BaseHandler().make_view_atomic(endpoint.django)
+    assert inspect.iscoroutinefunction(view) == is_async
+    response = (async_to_sync(view) if is_async else view)(RequestFactory().get("/sync"))
+    assert json.loads(response.content)["rows"] == [{"seq": 1}]

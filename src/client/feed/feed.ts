@@ -7,6 +7,8 @@ import { parseKey } from '../../model/keys.ts';
 import type { ClientCore } from '../core.ts';
 import { CounterHandle, targetOf } from '../counter.ts';
 import { showId } from '../delay-warnings.ts';
+import { endpointOf, type NodeRequest, type SyncEndpoint } from '../endpoint/endpoint.ts';
+import type { Access, EndpointOptions } from '../endpoint/options.ts';
 import { withArgument } from '../errors.ts';
 import { checkObject, checkSignal, parseInteger, type SeqLike, TIMEOUT_MAX_MS } from '../options.ts';
 import { BatchPoll, type SyncManyResult } from './batch-poll.ts';
@@ -61,6 +63,15 @@ export interface Feed<Row, Id = string> {
    * like sync(), and with TIMEOUT if a writer holds the mark for a minute.
    */
   present(id: Id, options?: Pick<SyncOptions, 'signal'>): Promise<string>;
+  /**
+   * Returns the HTTP endpoint from which devices sync, by long polls or as server-sent events. Its failures go to the
+   * feed's `onError`, and never to a device. Throws INVALID_ARGUMENT for invalid options.
+   *
+   *   const endpoint = inboxes.endpoint({ authorize, toJson: ({ id, body }) => ({ id, body }) });
+   */
+  endpoint<Given extends Request | NodeRequest = Request, Granted extends Access<Id> = Access<Id>>(
+    options: EndpointOptions<Row, Given, Granted>,
+  ): SyncEndpoint<Given>;
   /** Fails all running and later syncs and follows with CLOSED. The client's writes go on. Idempotent. */
   close(): void;
   /**
@@ -187,6 +198,17 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
       },
     };
     return iterator;
+  }
+
+  endpoint<Given extends Request | NodeRequest, Granted extends Access<Id>>(
+    options: EndpointOptions<Row, Given, Granted>,
+  ): SyncEndpoint<Given> {
+    const report = (error: unknown, id: Id | undefined): void => {
+      if (id === undefined) this.#warn(`authorize failed: ${quote(messageOf(error))}`);
+      else void this.#report(error, id);
+    };
+    const [sync, present] = [this.sync.bind(this), this.present.bind(this)];
+    return endpointOf({ parts: this.#parts, sync, present, report }, options);
   }
 
   close(): void {

@@ -8,6 +8,8 @@ from typing import Any, Self, cast
 
 from .._callbacks import check_callback, finish, resolve_blocking
 from .._context import callers_context
+from .._endpoint.exchange import Access, Rules
+from .._endpoint.frameworks import Endpoint
 from .._errors import SeqError, log
 from .._transport.blocking_io import run
 from .batch_poll import BatchPoll, Cursors
@@ -108,6 +110,20 @@ class Feed:
             device.end()
             raise
         return Follow(device)
+
+    def endpoint(
+        self, authorize: Callable[[Any], Access | None], to_json: Callable[[Any, Access], object]
+    ) -> Endpoint:
+        """Returns the HTTP endpoint from which devices sync, by long polls or server-sent events.
+
+        `authorize(request)` returns None to refuse. It runs again before rows are sent and at each
+        heartbeat, so it must ask your database each time, and not a cached `request.user`.
+        `to_json(row, access)` returns what the device gets, or a tombstone if this user must not
+        see the row. Dates, UUIDs and decimals become strings. Pass 64-bit numbers through `str`.
+
+        Failures go to the feed's `on_error`, and never to a device.
+        """
+        return Endpoint(Rules(self._table, authorize, to_json))
 
     def close(self) -> None:
         """Ends all running and later syncs and follows with CLOSED. The client's writes go on.

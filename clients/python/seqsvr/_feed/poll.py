@@ -3,6 +3,7 @@
 import time
 from functools import partial
 
+from .. import _django
 from .._errors import checking
 from .device_reader import DeviceReader, ReadMode, RunsOn
 from .paging import Page
@@ -48,6 +49,8 @@ class Poll(DeviceReader):
                 if page.rows:  # The device does not get this page.
                     self._paging, self._has_hint = self._new_paging(), True
             self.listen()
+            if self._runs_on is RunsOn.CALLER and not self._table.can_await:
+                _django.release_connections()  # A read on this thread has taken one.
             if self._read_mode is ReadMode.SHARED and self._runs_on is RunsOn.CALLER:
                 # A message would wake the callers' threads one by one, each for a read of its own.
                 return await self._on_runtime(partial(self._read_or_wait, started_at, wait_s))

@@ -104,7 +104,7 @@ public final class Feed<Id, Row> implements AutoCloseable {
   private Function<Id, Counter> counter = Feed::keyOf;
   private int concurrency = 8;
   private UnaryOperator<Runnable> context = NO_CONTEXT;
-  private BiConsumer<Id, Throwable> onError = this::warn;
+  private BiConsumer<Id, Throwable> onError = this::warnOfRetry;
   private Deadline nextWarning = Deadline.inMs(0);
   private FeedRuntime<Row> runtime;
 
@@ -343,7 +343,7 @@ public final class Feed<Id, Row> implements AutoCloseable {
     try {
       onError.accept(id, error);
     } catch (RuntimeException | Error thrown) {
-      warn(id, thrown);
+      warnOfRetry(id, thrown);
     }
   }
 
@@ -364,9 +364,13 @@ public final class Feed<Id, Row> implements AutoCloseable {
       throw Errors.invalid("sync must not run in a transaction, whose snapshot can hide rows");
   }
 
-  private void warn(Id id, Throwable error) {
-    if (takeWarning())
-      LOG.log(WARNING, "the feed of " + Texts.printable(toJson(id)) + " is retrying", error);
+  private void warnOfRetry(Id id, Throwable error) {
+    String name = id instanceof byte[] ? toJson(id) : Texts.toJson(String.valueOf(id));
+    warn("the feed of " + Texts.printable(name) + " is retrying", error);
+  }
+
+  void warn(String text, Throwable error) {
+    if (takeWarning()) LOG.log(WARNING, text, error);
   }
 
   /** Limits the log, because one outage may fail thousands of devices. */

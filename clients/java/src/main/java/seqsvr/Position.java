@@ -78,8 +78,12 @@ record Position(
   /** Returns eight hexadecimal digits that are the same in all libraries. */
   static String checksumOf(Object id) {
     var crc = new CRC32();
-    crc.update(id instanceof byte[] bytes ? bytes : id.toString().getBytes(UTF_8));
+    crc.update(bytesOf(id));
     return HexFormat.of().toHexDigits((int) crc.getValue());
+  }
+
+  static byte[] bytesOf(Object id) {
+    return id instanceof byte[] bytes ? bytes : id.toString().getBytes(UTF_8);
   }
 
   /** Returns the error that tells a device to discard its copy. */

@@ -1,0 +1,1 @@
+"""Serves a feed to devices over HTTP."""
