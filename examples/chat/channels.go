@@ -109,7 +109,7 @@ func (c *channels) login(ctx context.Context, cursors map[string]string) (login,
 	result, err := c.feed.SyncMany(ctx, maps.All(cursors))
 	answer := login{Pages: []page{}, Errors: result.Errors, More: result.More}
 	for _, it := range result.Pages {
-		answer.Pages = append(answer.Pages, pageOf(it.ID, it.Page))
+		answer.Pages = append(answer.Pages, page{it.Page, it.ID})
 	}
 	for _, it := range result.Errors {
 		if it.Argument == "" {
@@ -128,7 +128,7 @@ func (c *channels) follow(ctx context.Context, cursors map[string]string, delive
 	for channel, cursor := range cursors {
 		following.Go(func() {
 			err := c.feed.Follow(ctx, channel, cursor, func(next seqsvr.Page[message]) error {
-				return deliver(pageOf(channel, next))
+				return deliver(page{next, channel})
 			})
 			end(channelError{err, channel})
 		})

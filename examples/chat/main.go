@@ -30,8 +30,7 @@ const (
 	cursorsBytesMax = 1 << 20
 	channelBytesMax = 64
 	stopWithin      = 10 * time.Second
-	longPollFor     = 20 * time.Second
-	// Heartbeats keep proxies from closing a quiet stream, and let both ends notice a dead one.
+	// Heartbeats keep proxies from closing a quiet stream of channels, and let both ends notice a dead one.
 	heartbeatEvery = 15 * time.Second
 )
 
@@ -45,10 +44,8 @@ var (
 type inboxes interface {
 	// send runs the statement for all the users or for none. After an error, send the message again with the same id.
 	send(ctx context.Context, statement string, users []int64, args pgx.NamedArgs) error
-	// sync returns the next page, and waits for a while if there is none.
-	sync(ctx context.Context, user int64, from bookmark) (page, error)
-	// follow delivers the messages after the bookmark until ctx ends, or the process stops.
-	follow(ctx context.Context, user int64, from bookmark, deliver func(page) error) error
+	// endpoint delivers a user's messages to the devices that authorize admits.
+	endpoint(authorize func(*http.Request) (*seqsvr.Access[int64], error)) http.Handler
 }
 
 type server struct {
@@ -80,8 +77,7 @@ func main() {
 	}
 	http.Handle("POST /messages", s.send(upsert, upsertPost))
 	http.Handle("PATCH /messages", s.send(change, changePost))
-	http.Handle("GET /users/{user}/sync", handler(s.sync))
-	http.Handle("GET /users/{user}/messages", handler(s.follow))
+	http.Handle("/sync/{user}", s.inboxes.endpoint(s.authorize))
 	http.Handle("PUT /users/{user}/read/{kind}/{name}", handler(s.markRead))
 	http.Handle("GET /users/{user}/badges", handler(s.badges))
 	http.Handle("PUT /groups/{name}/members/{user}", s.membership(addMember))
@@ -122,52 +118,27 @@ func (s server) send(toInboxes, toChannel string) handler {
 	}
 }
 
-// deviceOf returns the user from the access check, and where the device stands.
-func (s server) deviceOf(r *http.Request) (user int64, from bookmark, err error) {
-	named, userErr := strconv.ParseInt(r.PathValue("user"), 10, 64)
-	resume := cmp.Or(r.URL.Query().Get("cursor"), "0")
-	cursor, cursorErr := seqsvr.PositionOf(resume)
-	if err := errors.Join(userErr, cursorErr); err != nil {
-		return 0, bookmark{}, fmt.Errorf("%w: %v", errInvalid, err)
+// userOf is the access check. It returns the user's id as the database stores it.
+func (s server) userOf(r *http.Request) (int64, error) {
+	named, err := strconv.ParseInt(r.PathValue("user"), 10, 64)
+	if err != nil {
+		return 0, errForbidden
 	}
-	user, err = authorize(r.Context(), s.db, named)
-	return user, bookmark{cursor, resume}, err
+	return findUser(r.Context(), s.db, named)
 }
 
-// sync answers a long poll.
-func (s server) sync(w http.ResponseWriter, r *http.Request) error {
-	user, from, err := s.deviceOf(r)
-	if err != nil {
-		return err
+func (s server) authorize(r *http.Request) (*seqsvr.Access[int64], error) {
+	user, err := s.userOf(r)
+	if errors.Is(err, errForbidden) {
+		return nil, nil
 	}
-	next, err := s.inboxes.sync(r.Context(), user, from)
-	if err == nil {
-		err = authorizePage(r.Context(), s.db, user, next)
-	}
-	if err != nil {
-		return err
-	}
-	return reply(w, next)
-}
-
-func (s server) follow(w http.ResponseWriter, r *http.Request) error {
-	user, from, err := s.deviceOf(r)
-	if err != nil {
-		return err
-	}
-	return stream(w, r, emptyPage(from), func(ctx context.Context, deliver func(page) error) error {
-		return s.inboxes.follow(ctx, user, from, func(next page) error {
-			if err := authorizePage(ctx, s.db, user, next); err != nil {
-				return err
-			}
-			return deliver(next)
-		})
-	})
+	// Change the version after the database has lost commits, so that all devices start again.
+	return &seqsvr.Access[int64]{User: fmt.Sprint(user), ID: user, Version: os.Getenv("DATABASE_VERSION")}, err
 }
 
 // channelsOf returns the user's channels, with the cursors from the request's body.
 func (s server) channelsOf(w http.ResponseWriter, r *http.Request) (map[string]string, error) {
-	user, _, err := s.deviceOf(r)
+	user, err := s.userOf(r)
 	if err != nil {
 		return nil, err
 	}
@@ -195,7 +166,7 @@ func (s server) followChannels(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return stream(w, r, emptyPage(bookmark{resume: "0"}), func(ctx context.Context, deliver func(page) error) error {
+	return stream(w, r, func(ctx context.Context, deliver func(page) error) error {
 		ctx, end := context.WithCancel(ctx)
 		defer context.AfterFunc(s.stopping, end)() // Without channels, no feed would end this stream.
 		defer end()
@@ -204,7 +175,7 @@ func (s server) followChannels(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (s server) markRead(w http.ResponseWriter, r *http.Request) error {
-	user, _, err := s.deviceOf(r)
+	user, err := s.userOf(r)
 	if err != nil {
 		return err
 	}
@@ -225,7 +196,7 @@ func (s server) markRead(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (s server) badges(w http.ResponseWriter, r *http.Request) error {
-	user, _, err := s.deviceOf(r)
+	user, err := s.userOf(r)
 	if err != nil {
 		return err
 	}
@@ -236,10 +207,8 @@ func (s server) badges(w http.ResponseWriter, r *http.Request) error {
 	return reply(w, badges)
 }
 
-// stream sends the first page, a line of JSON for each page that follow delivers, and an empty page as a heartbeat.
-func stream(
-	w http.ResponseWriter, r *http.Request, first page, follow func(context.Context, func(page) error) error,
-) (err error) {
+// stream sends an event for each page that follow delivers. Unlike the library's endpoint, it can serve many ids.
+func stream(w http.ResponseWriter, r *http.Request, follow func(context.Context, func(page) error) error) (err error) {
 	ctx, end := context.WithCancelCause(r.Context())
 	pages := make(chan page)
 	var following sync.WaitGroup
@@ -254,29 +223,33 @@ func stream(
 			return context.Cause(ctx)
 		}))
 	})
-	w.Header().Set("Content-Type", "application/x-ndjson")
-	response, lines := http.NewResponseController(w), json.NewEncoder(w)
-	for next := first; err == nil && response.Flush() == nil; {
+	w.Header().Set("Content-Type", "text/event-stream")
+	for response := http.NewResponseController(w); err == nil && response.Flush() == nil; {
+		event, data := "ping", any(struct{}{})
 		select {
-		case next = <-pages:
+		case data = <-pages:
+			event = "message"
 		case <-time.After(heartbeatEvery):
-			next.Messages = []message{}
 		case <-ctx.Done():
-			return endStream(lines, context.Cause(ctx))
+			return endStream(w, context.Cause(ctx))
 		}
-		err = errors.Join(response.SetWriteDeadline(time.Now().Add(2*heartbeatEvery)), lines.Encode(next))
+		err = errors.Join(response.SetWriteDeadline(time.Now().Add(2*heartbeatEvery)), sendEvent(w, event, data))
 	}
 	return nil // The device has gone.
 }
 
-// endStream sends an error only if the cursor is wrong, because the device then starts again from 0.
-func endStream(lines *json.Encoder, cause error) error {
-	if seqsvr.Argument(cause) == "cursor" {
-		line := map[string]string{"error": cause.Error()}
-		if failed, isChannel := errors.AsType[channelError](cause); isChannel {
-			line["channel"] = failed.channel
-		}
-		return lines.Encode(line)
+func sendEvent(w io.Writer, event string, data any) error {
+	text, err := json.Marshal(data)
+	if err == nil {
+		_, err = fmt.Fprintf(w, "event: %s\ndata: %s\n\n", event, text)
+	}
+	return err
+}
+
+// endStream names a channel only if its cursor is wrong, because the device then starts that again from 0.
+func endStream(w io.Writer, cause error) error {
+	if failed, isChannel := errors.AsType[channelError](cause); isChannel && seqsvr.Argument(cause) == "cursor" {
+		return sendEvent(w, "reset", map[string]string{"channel": failed.channel})
 	}
 	if statusOf(cause) == http.StatusInternalServerError {
 		log.Print(cause)
@@ -322,7 +295,7 @@ func reply(w http.ResponseWriter, answer any) error {
 type handler func(http.ResponseWriter, *http.Request) error
 
 func (handle handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	w.Header().Set("Cache-Control", "no-store") // Otherwise a browser keeps even a 410.
+	w.Header().Set("Cache-Control", "no-store")
 	err := handle(w, r)
 	if err == nil {
 		return
@@ -342,9 +315,7 @@ func statusOf(err error) int {
 		return http.StatusForbidden
 	case errors.Is(err, errUnknownMessage):
 		return http.StatusNotFound
-	case errors.Is(err, seqsvr.ErrCursorAhead):
-		return http.StatusGone
-	case errors.Is(err, errInvalid), seqsvr.Argument(err) != "", isRefused && refusal.Code[:2] == "22":
+	case errors.Is(err, errInvalid), isRefused && refusal.Code[:2] == "22":
 		return http.StatusBadRequest
 	case seqsvr.Code(err) == "INVALID_ARGUMENT":
 		return http.StatusInternalServerError

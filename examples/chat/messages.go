@@ -10,6 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+	"seqsvr"
 )
 
 const (
@@ -76,26 +77,10 @@ type message struct {
 	Read *position `json:"read,omitempty"`
 }
 
-// page is saved as a whole: the messages together with Resume.
+// page is what a device gets for a channel. It saves the rows together with Resume.
 type page struct {
-	Messages []message `json:"messages"`
-	// Cursor is the number up to which the device has all messages. It passes Resume as the cursor of its next request.
-	Cursor string `json:"cursor"`
-	Resume string `json:"resume"`
-	// Channel is empty in a page of the inbox.
+	seqsvr.Page[message]
 	Channel string `json:"channel,omitempty"`
-	// More is true while the device is catching up.
-	More bool `json:"more,omitempty"`
-}
-
-// bookmark is the resume that a device has sent, and the cursor in it.
-type bookmark struct {
-	cursor int64
-	resume string
-}
-
-func emptyPage(from bookmark) page {
-	return page{Messages: []message{}, Cursor: fmt.Sprint(from.cursor), Resume: from.resume}
 }
 
 func openDatabase(ctx context.Context, url string) (*pgxpool.Pool, error) {
@@ -131,33 +116,19 @@ func adaptToPooler(ctx context.Context, config *pgx.ConnConfig) error {
 	return errors.Join(err, db.Close(ctx))
 }
 
-// authorize is the access check. It returns the user's id as the database stores it.
-func authorize(ctx context.Context, db *pgxpool.Pool, named int64) (user int64, err error) {
+// findUser returns the id of an active user. This example registers and trusts everyone: check the session here.
+func findUser(ctx context.Context, db *pgxpool.Pool, named int64) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
-	// This example registers and trusts everyone. Check the request's session here.
-	if _, err = db.Exec(ctx, `INSERT INTO users (id) VALUES ($1) ON CONFLICT DO NOTHING`, named); err != nil {
-		return 0, err
-	}
-	err = db.QueryRow(ctx, `SELECT id FROM users WHERE id = $1 AND is_active`, named).Scan(&user)
+	isActive := true
+	err := db.QueryRow(ctx, `SELECT is_active FROM users WHERE id = $1`, named).Scan(&isActive)
 	if errors.Is(err, pgx.ErrNoRows) {
+		_, err = db.Exec(ctx, `INSERT INTO users (id) VALUES ($1) ON CONFLICT DO NOTHING`, named)
+	}
+	if err == nil && !isActive {
 		err = errForbidden
 	}
-	return user, err
-}
-
-// authorizePage checks the access again, because it may have ended while the device waited. Channels are public.
-func authorizePage(ctx context.Context, db *pgxpool.Pool, user int64, next page) error {
-	if len(next.Messages) == 0 {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
-	defer cancel()
-	err := db.QueryRow(ctx, `SELECT id FROM users WHERE id = $1 AND is_active`, user).Scan(&user)
-	if errors.Is(err, pgx.ErrNoRows) {
-		return errForbidden
-	}
-	return err
+	return named, err
 }
 
 // store runs one statement, which commits by itself.

@@ -1,15 +1,18 @@
 package main
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log"
+	"net/http"
+	"strconv"
 	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+	"seqsvr"
 )
 
 const (
@@ -47,22 +50,30 @@ func (r *rowInboxes) send(ctx context.Context, statement string, users []int64, 
 	return store(ctx, r.db, storeUnderRow+statement, args)
 }
 
-func (r *rowInboxes) sync(ctx context.Context, user int64, from bookmark) (page, error) {
-	next, errDone := emptyPage(from), errors.New("the wait is over")
-	ctx, cancel := context.WithTimeoutCause(ctx, longPollFor, errDone)
-	defer cancel()
-	err := r.follow(ctx, user, from, func(first page) error {
-		next = first
-		return errDone
+// endpoint only streams, and checks the access as often as the library's endpoint does.
+func (r *rowInboxes) endpoint(authorize func(*http.Request) (*seqsvr.Access[int64], error)) http.Handler {
+	return handler(func(w http.ResponseWriter, request *http.Request) error {
+		access, err := authorize(request)
+		if err != nil || access == nil {
+			return cmp.Or(err, errForbidden)
+		}
+		cursor, err := strconv.ParseInt(cmp.Or(request.FormValue("resume"), "0"), 10, 64)
+		if err != nil {
+			return fmt.Errorf("%w: %v", errInvalid, err)
+		}
+		return stream(w, request, func(ctx context.Context, deliver func(page) error) error {
+			return r.follow(ctx, access.ID, cursor, func(next page) error {
+				if again, err := authorize(request); err != nil || again == nil {
+					return cmp.Or(err, errForbidden)
+				}
+				return deliver(next)
+			})
+		})
 	})
-	if err != errDone {
-		return page{}, err
-	}
-	return next, nil
 }
 
-func (r *rowInboxes) follow(ctx context.Context, user int64, from bookmark, deliver func(page) error) error {
-	cursor, news := from.cursor, make(chan int64, 1)
+func (r *rowInboxes) follow(ctx context.Context, user, cursor int64, deliver func(page) error) error {
+	news := make(chan int64, 1)
 	news <- unknown
 	r.lock.Lock()
 	if r.devices[user] == nil {
@@ -99,7 +110,8 @@ func (r *rowInboxes) follow(ctx context.Context, user int64, from bookmark, deli
 					cursor = messages[len(messages)-1].Seq
 				}
 				text := fmt.Sprint(cursor)
-				if err := deliver(page{Messages: messages, Cursor: text, Resume: text, More: cursor < upTo}); err != nil {
+				next := seqsvr.Page[message]{Rows: messages, Cursor: text, Resume: text, More: cursor < upTo}
+				if err := deliver(page{Page: next}); err != nil {
 					return err
 				}
 			}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -76,14 +77,10 @@ func (s seqsvrInboxes) send(ctx context.Context, statement string, users []int64
 	return err
 }
 
-func (s seqsvrInboxes) sync(ctx context.Context, user int64, from bookmark) (page, error) {
-	next, err := s.feed.Sync(ctx, user, from.resume, longPollFor)
-	return pageOf("", next), err
-}
-
-func (s seqsvrInboxes) follow(ctx context.Context, user int64, from bookmark, deliver func(page) error) error {
-	return s.feed.Follow(ctx, user, from.resume, func(next seqsvr.Page[message]) error {
-		return deliver(pageOf("", next))
+func (s seqsvrInboxes) endpoint(authorize func(*http.Request) (*seqsvr.Access[int64], error)) http.Handler {
+	return s.feed.Endpoint(seqsvr.EndpointOptions[int64, message]{
+		Authorize: authorize,
+		ToJSON:    func(it message, _ *seqsvr.Access[int64]) any { return it }, // Its tags choose the fields.
 	})
 }
 
@@ -96,10 +93,6 @@ func storeNumbered(ctx context.Context, db *pgxpool.Pool, statement string, args
 		return errors.Join(seqsvr.ErrRolledBack, err)
 	}
 	return err
-}
-
-func pageOf(channel string, it seqsvr.Page[message]) page {
-	return page{Messages: it.Rows, Cursor: it.Cursor, Resume: it.Resume, Channel: channel, More: it.More}
 }
 
 func inboxOf(user int64) seqsvr.Counter { return seqsvr.Key(fmt.Sprint("inbox/", user)) }

@@ -1,30 +1,31 @@
-"""An inbox service: it stores messages, answers long polls and pushes over websockets."""
+"""An inbox service: it stores messages, and syncs them to devices."""
 
-import asyncio
 import logging
 import os
 import signal
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from types import FrameType
 from typing import Annotated
 
 import redis.asyncio
 from database import Message, Session, User, check_engine, engine, migrate
-from fastapi import Depends, FastAPI, HTTPException, Query, Request, WebSocket, WebSocketDisconnect
+from fastapi import Depends, FastAPI, HTTPException, Request
 from fastapi.responses import JSONResponse
 from pydantic import BaseModel
 from sqlalchemy import case, exc, exists, func, select, text, update
 from sqlalchemy.dialects.postgresql import insert
 from sqlalchemy.ext.asyncio import AsyncSession
-from starlette import types as asgi
+from starlette.types import Scope
 
 import seqsvr.asyncio
 
 NAME_MAX_BYTES = 506  # A key has at most 512, and begins with "inbox/".
 ID_MAX_BYTES = 2_000  # PostgreSQL limits an index entry to about 2,700.
-WAIT_MAX_S = 60
+HAS_MARK = bool(os.environ.get("MARK"))
+# Change it after the database has lost commits, so that all devices start again.
+DATABASE_VERSION = os.environ.get("DATABASE_VERSION", "")
 RETRY = {"Retry-After": "1"}
 log = logging.getLogger(__name__)
 
@@ -57,7 +58,7 @@ async def raise_marks(batch: str) -> str:
 
 feed = client.feed(
     read,
-    raise_marks if os.environ.get("MARK") else None,
+    raise_marks if HAS_MARK else None,
     counter=lambda inbox: f"inbox/{inbox}",
     shared=True,  # Remove this under row-level security, or if read depends on who asks.
 )
@@ -90,90 +91,44 @@ def close_feed_at(stop_signal: signal.Signals) -> None:
 app = FastAPI(lifespan=lifespan)
 
 
-async def request_session() -> AsyncIterator[AsyncSession]:
-    async with Session() as session:
-        yield session
-
-
-Db = Annotated[AsyncSession, Depends(request_session)]
-
-
-async def authorize(user: str, session: Db) -> str:
-    """Returns the user's name as the database stores it."""
-    if "\0" in user or len(user.encode()) > NAME_MAX_BYTES:
-        raise HTTPException(400, f"a name must have at most {NAME_MAX_BYTES} bytes, and no NUL")
+async def inbox_of(name: str) -> str | None:
+    """The access check. It returns the user's name as the database stores it."""
+    if "\0" in name or len(name.encode()) > NAME_MAX_BYTES:
+        return None
     # This example registers and trusts everyone. Check the request's token here.
-    named = select(User.name, User.is_active).where(func.lower(User.name) == func.lower(user))
-    if (stored := (await session.execute(named)).first()) is None:
-        await session.execute(insert(User).values(name=user).on_conflict_do_nothing())
-        stored = (await session.execute(named)).one()
-    await session.commit()  # Its connection returns to the pool BEFORE the request waits.
-    if not stored.is_active:
+    named = select(User.name, User.is_active).where(func.lower(User.name) == func.lower(name))
+    async with Session.begin() as session:
+        if (stored := (await session.execute(named)).first()) is None:
+            await session.execute(insert(User).values(name=name).on_conflict_do_nothing())
+            stored = (await session.execute(named)).one()
+    return stored.name if stored.is_active else None
+
+
+async def authorize(scope: Scope) -> seqsvr.Access | None:
+    if (inbox := await inbox_of(Request(scope).path_params["user"])) is None:
+        return None
+    return seqsvr.Access(user=inbox, id=inbox, version=DATABASE_VERSION)
+
+
+def to_json(row: Message, access: seqsvr.Access) -> dict[str, object]:
+    return {"id": row.id, "seq": str(row.seq), "body": row.body, "deleted": row.is_deleted}
+
+
+app.add_route("/sync/{user}", feed.endpoint(authorize, to_json))
+
+
+async def own_inbox(user: str) -> str:
+    if (inbox := await inbox_of(user)) is None:
         raise HTTPException(403)
-    return stored.name
+    return inbox
 
 
-Inbox = Annotated[str, Depends(authorize)]
-WaitSeconds = Annotated[float, Query(ge=0, le=WAIT_MAX_S)]
-
-
-@app.get("/inboxes/{user}/messages")
-async def sync(
-    request: Request, inbox: Inbox, session: Db, after: str = "0", wait: WaitSeconds = 0
-) -> dict[str, object]:
-    poll = asyncio.create_task(feed.sync(inbox, after, wait))
-    listener = asyncio.create_task(wait_for_disconnect(request))
-    try:
-        await asyncio.wait([poll, listener], return_when=asyncio.FIRST_COMPLETED)
-        if not poll.done():
-            raise HTTPException(408, "the device has gone")
-        if poll.result().rows:
-            await authorize(inbox, session)  # The access may have ended during the wait.
-        return to_json(poll.result())
-    finally:
-        poll.cancel()
-        listener.cancel()
-
-
-@app.websocket("/inboxes/{user}/stream")
-async def stream(websocket: WebSocket, inbox: Inbox, session: Db, after: str = "0") -> None:
-    await websocket.accept()  # uvicorn sends the heartbeat, a ping every 20 s.
-    pages = feed.follow(inbox, after)
-
-    async def end_at_disconnect() -> None:
-        await wait_for_disconnect(websocket)
-        await pages.aclose()
-
-    listener = asyncio.create_task(end_at_disconnect())
-    with suppress(WebSocketDisconnect):
-        try:
-            async for page in pages:
-                await authorize(inbox, session)  # The access may have ended during the wait.
-                await websocket.send_json(to_json(page))
-        except HTTPException:
-            await websocket.close(1008, "FORBIDDEN")
-        except seqsvr.SeqError as error:
-            await websocket.close(1012 if error.code == "CLOSED" else 1008, error.code)
-        finally:
-            listener.cancel()
-
-
-async def wait_for_disconnect(connection: Request | WebSocket) -> None:
-    while not (await connection.receive())["type"].endswith(".disconnect"):
-        pass
-
-
-def to_json(page: seqsvr.Page) -> dict[str, object]:
-    messages = [
-        {"id": row.id, "seq": str(row.seq), "body": row.body, "deleted": row.is_deleted}
-        for row in page.rows
-    ]
-    return {"upTo": page.cursor, "resume": page.resume, "more": page.more, "messages": messages}
+Inbox = Annotated[str, Depends(own_inbox)]
 
 
 async def transaction() -> AsyncIterator[AsyncSession]:
     """Settles the handler's writes after the commit, and frees their readers after a rollback."""
-    async with client.transaction(Session.begin()) as session:
+    async with client.transaction(Session.begin(), has_mark=HAS_MARK) as session:
         yield session
 
 
@@ -237,26 +192,9 @@ async def write(inbox: str, store: Callable[[int], Awaitable[None]]) -> dict[str
         raise HTTPException(422, "the database rejected the message") from error
 
 
-def forbid_caching(inner: asgi.ASGIApp) -> asgi.ASGIApp:
-    async def serve(scope: asgi.Scope, receive: asgi.Receive, send: asgi.Send) -> None:
-        async def send_with_header(message: asgi.Message) -> None:
-            if message["type"].endswith("http.response.start"):
-                message["headers"] = [*message["headers"], (b"cache-control", b"no-store")]
-            await send(message)
-
-        await inner(scope, receive, send_with_header)
-
-    return serve
-
-
-app.add_middleware(forbid_caching)
-
-
 @app.exception_handler(seqsvr.SeqError)
 async def handle_seq_error(request: Request, error: seqsvr.SeqError) -> JSONResponse:
     body = {"code": error.code, "detail": str(error)}
-    if error.argument:
-        return JSONResponse(body, 409 if error.code == "OUT_OF_RANGE" else 400)
     if error.code == "INVALID_ARGUMENT":
         log.error("the service has a bug", exc_info=error)
         return JSONResponse(body, 500)
@@ -268,9 +206,3 @@ async def handle_seq_error(request: Request, error: seqsvr.SeqError) -> JSONResp
 async def handle_database_error(request: Request, error: Exception) -> JSONResponse:
     log.warning("the database failed: %s", error)
     return JSONResponse({"detail": "the database failed"}, 503, RETRY)
-
-
-@app.exception_handler(Exception)
-async def handle_bug(request: Request, error: Exception) -> JSONResponse:
-    """This answer passes no middleware. uvicorn still logs the error."""
-    return JSONResponse({"detail": "the service failed"}, 500, {"Cache-Control": "no-store"})

@@ -1,19 +1,20 @@
-"""An inbox service: it stores messages, and answers long polls."""
+"""An inbox service: it stores messages, and syncs them to devices."""
 
 import os
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 
 import redis
 from database import DRIVER, NAME_MAX_CHARS, RAISE_MARKS, URL, Message, User, db, upsert
-from flask import Flask, Response, abort, request
+from flask import Flask, Request, abort, request
 from flask.typing import ResponseReturnValue
 from sqlalchemy import case, exc, func, select, update
 from sqlalchemy.orm import Session
 
 import seqsvr
 
-WAIT_MAX_S = 60
+HAS_MARK = bool(os.environ.get("MARK"))
+# Change it after the database has lost commits, so that all devices start again.
+DATABASE_VERSION = os.environ.get("DATABASE_VERSION", "")
 RETRY = {"Retry-After": "1"}
 
 app = Flask(__name__)
@@ -40,25 +41,23 @@ def raise_marks(batch: str) -> str:
 
 feed = client.feed(
     read,
-    raise_marks if os.environ.get("MARK") else None,
+    raise_marks if HAS_MARK else None,
     counter=lambda inbox: f"inbox/{inbox}",
     shared=True,  # Remove this under row-level security, or if read depends on who asks.
 )
 
 
-def authorize(name: str) -> str:
-    """Returns the user's name as the database stores it."""
+def inbox_of(name: str) -> str | None:
+    """The access check. It returns the user's name as the database stores it."""
     if "\0" in name or len(name) > NAME_MAX_CHARS:
-        abort(400, f"a name must have at most {NAME_MAX_CHARS} characters, and no NUL")
+        return None
     # This example registers and trusts everyone. Check the request's login here.
     named = select(User).where(User.lower_name == func.lower(name))
     if (user := db.session.scalar(named)) is None:
         register(name)
         user = db.session.scalars(named).one()
-    db.session.close()  # Its connection returns to the pool BEFORE the request waits.
-    if not user.is_active:
-        abort(403)
-    return user.name
+    db.session.close()  # A write begins a transaction of its own.
+    return user.name if user.is_active else None
 
 
 def register(name: str) -> None:
@@ -69,49 +68,43 @@ def register(name: str) -> None:
         db.session.rollback()
 
 
-@app.get("/inboxes/<user>/messages")
-def sync(user: str) -> ResponseReturnValue:
-    page = feed.sync(authorize(user), request.args.get("after"), parse_wait_s())
-    if page.rows:
-        authorize(user)  # The access may have ended during the wait.
-    messages = [
-        {"id": row.id, "seq": str(row.seq), "body": row.body, "deleted": row.is_deleted}
-        for row in page.rows
-    ]
-    return {"upTo": page.cursor, "resume": page.resume, "more": page.more, "messages": messages}
+def authorize(request: Request) -> seqsvr.Access | None:
+    if (inbox := inbox_of(request.view_args["user"])) is None:
+        return None
+    return seqsvr.Access(user=inbox, id=inbox, version=DATABASE_VERSION)
 
 
-def parse_wait_s() -> float:
-    try:
-        wait_s = float(request.args.get("wait", "0"))
-    except ValueError:
-        abort(400, "wait must be a number")
-    if not 0 <= wait_s <= WAIT_MAX_S:
-        abort(400, f"wait must be 0 to {WAIT_MAX_S} seconds")
-    return wait_s
+def to_json(row: Message, access: seqsvr.Access) -> dict[str, object]:
+    return {"id": row.id, "seq": str(row.seq), "body": row.body, "deleted": row.is_deleted}
+
+
+app.get("/sync/<user>")(feed.endpoint(authorize, to_json).flask)
 
 
 @app.post("/inboxes/<user>/messages")
 def send(user: str) -> ResponseReturnValue:
-    inbox = authorize(user)
+    inbox = inbox_of(user) or abort(403)
     fields = {"inbox": inbox, "id": parse_field("id"), "body": parse_field("body")}
-    with storing():
+
+    def work() -> int:
         seq = client.write(f"inbox/{inbox}", lambda seq: db.session.execute(upsert(seq, **fields)))
         if "spam" in fields["body"]:  # Stands for any check that needs the transaction.
             abort(422, "the message is spam")
-    return {"seq": str(seq)}, 201
+        return seq
+
+    return {"seq": str(in_transaction(work))}, 201
 
 
 @app.patch("/inboxes/<user>/messages/<path:message_id>")
 def edit(user: str, message_id: str) -> ResponseReturnValue:
-    inbox = authorize(user)
+    inbox = inbox_of(user) or abort(403)
     body = case((Message.is_deleted, ""), else_=parse_field("body"))  # A tombstone stays one.
     return change(inbox, message_id, body=body)
 
 
 @app.delete("/inboxes/<user>/messages/<path:message_id>")
 def delete(user: str, message_id: str) -> ResponseReturnValue:
-    return change(authorize(user), message_id, body="", is_deleted=True)
+    return change(inbox_of(user) or abort(403), message_id, body="", is_deleted=True)
 
 
 def change(inbox: str, message_id: str, **values: object) -> dict[str, str]:
@@ -121,16 +114,14 @@ def change(inbox: str, message_id: str, **values: object) -> dict[str, str]:
         if result.rowcount == 0:
             abort(404, "there is no such message")
 
-    with storing():
-        return {"seq": str(client.write(f"inbox/{inbox}", store))}
+    return {"seq": str(in_transaction(lambda: client.write(f"inbox/{inbox}", store)))}
 
 
-@contextmanager
-def storing() -> Iterator[None]:
-    """Settles the writes after the commit, and frees their readers after a rollback."""
+def in_transaction(work: Callable[[], int]) -> int:
     try:
-        with client.transaction(db.session.begin()):  # The access check has ended its own.
-            yield
+        return client.transaction(
+            db.session.begin, lambda _: work(), repeatable=True, has_mark=HAS_MARK
+        )
     except exc.DataError, UnicodeEncodeError:
         abort(422, "the database rejected the message")
 
@@ -142,24 +133,16 @@ def parse_field(name: str) -> str:
     return data[name]
 
 
-@app.after_request
-def forbid_caching(response: Response) -> Response:
-    response.cache_control.no_store = True
-    return response
-
-
 @app.errorhandler(seqsvr.SeqError)
 def handle_seq_error(error: seqsvr.SeqError) -> ResponseReturnValue:
     body = {"code": error.code, "detail": str(error)}
-    if error.argument:
-        return body, 409 if error.code == "OUT_OF_RANGE" else 400
     if error.code == "INVALID_ARGUMENT":
         app.logger.error("the service has a bug", exc_info=error)
         return body, 500
     return body, 503, RETRY
 
 
-@app.errorhandler(exc.OperationalError)  # A timeout, an outage, or the mark's rejection.
+@app.errorhandler(exc.OperationalError)  # A timeout or an outage.
 @app.errorhandler(exc.TimeoutError)  # The pool has no free connection.
 def handle_database_error(error: Exception) -> ResponseReturnValue:
     app.logger.warning("the database failed: %s", error)

@@ -1,6 +1,6 @@
 import type { Pool, PoolClient } from 'pg';
 import { RolledBack } from 'seqsvr/client';
-import { installMark, raiseMarks } from './mark.ts';
+import { protect } from 'seqsvr/mark';
 
 export interface Draft {
   /** Chosen by the sender, and the same in every resend: letters, digits and hyphens. */
@@ -34,8 +34,8 @@ interface Recipients {
 
 /** The messages of all users, shared by all servers. */
 export interface Database {
-  /** Differs between two databases, so that a device notices when the messages that it has are gone. */
-  readonly id: string;
+  /** Differs between two databases, and changes after one has lost commits. Its devices then start again. */
+  readonly version: string;
   /** The access check. Returns the uid as the database stores it, or `undefined` if that inbox may not be read. */
   inboxOf(uid: bigint): Promise<bigint | undefined>;
   /**
@@ -55,6 +55,9 @@ export class IdConflict extends Error {}
 
 /** A recipient has no message with the id of an edit or a deletion. */
 export class UnknownMessage extends Error {}
+
+/** The database cannot store this text, so a resend would fail too. */
+export class Unstorable extends Error {}
 
 /** Shorter than the feed's timeout and the write timeout. */
 const QUERY_TIMEOUT_MS = 8_000;
@@ -84,10 +87,14 @@ const EDIT = updateOf(`version = GREATEST(version, $5),
 const DELETE = updateOf(`type = 'tombstone', text = '', edited_text = NULL`);
 const SELECT = `SELECT id, type, COALESCE(edited_text, text) AS text, seq, place, version FROM inbox_entries
   WHERE uid = $1 AND seq > $2 ORDER BY seq LIMIT $3`;
+const RAISE_MARKS = 'CALL seqsvr_mark.try_raise_inbox_entries($1)';
 
 type Row = Pick<Message, 'id' | 'type' | 'text'> & Record<'seq' | 'place', string> & { version: string | null };
 
-export async function openPostgres(connectionString: string, { hasMark = false } = {}): Promise<Database> {
+export async function openPostgres(
+  connectionString: string,
+  { hasMark = false, version = '' } = {},
+): Promise<Database> {
   const { Pool } = await import('pg');
   // The database ends a slow statement, and the driver gives up on a lost reply a second later.
   const timeouts = { connectionTimeoutMillis: QUERY_TIMEOUT_MS, query_timeout: QUERY_TIMEOUT_MS + 1_000 };
@@ -95,11 +102,11 @@ export async function openPostgres(connectionString: string, { hasMark = false }
   const warn = (error: Error): void => console.error(`a connection to PostgreSQL failed: ${error.message}`);
   pool.on('error', warn).on('connect', (db) => db.on('error', warn));
   await pool.query(SCHEMA);
-  if (hasMark) await installMark(pool);
+  if (hasMark) await protect(pool, { feed: 'inbox_entries', table: 'inbox_entries', counter: 'uid' });
   const { rows: identities } = await pool.query('SELECT id FROM inbox_store');
   return {
-    id: identities[0].id,
-    ...(hasMark && { raiseMarks: (batch: string) => raiseMarks(pool, batch) }),
+    version: `${identities[0].id}/${version}`,
+    ...(hasMark && { raiseMarks: async (batch: string) => (await pool.query(RAISE_MARKS, [batch])).rows[0].marks }),
     async inboxOf(uid) {
       // This example registers and trusts everyone. Check the request's session here.
       const { rows } = await inTransaction(pool, async (db) => {
@@ -108,7 +115,7 @@ export async function openPostgres(connectionString: string, { hasMark = false }
       });
       return rows[0] && BigInt(rows[0].uid);
     },
-    put: (draft, to) => inTransaction(pool, (db) => apply(db, draft, to)),
+    put: (draft, to) => inTransaction(pool, (db) => apply(db, draft, to).catch(explain)),
     async read(uid, { after, limit }) {
       const { rows } = await inTransaction(pool, (db) => db.query<Row>(SELECT, [uid, after, limit]));
       return rows.map((row) => ({
@@ -120,6 +127,11 @@ export async function openPostgres(connectionString: string, { hasMark = false }
     },
     close: () => pool.end(),
   };
+}
+
+/** The class 22 of SQLSTATE means wrong data, such as the character NUL. */
+function explain(error: Error & { code?: string }): never {
+  throw error.code?.startsWith('22') ? new Unstorable('the database cannot store this text', { cause: error }) : error;
 }
 
 /** Each transaction sets its own timeout, because PgBouncer refuses one for the connection. */

@@ -23,7 +23,7 @@ export function openFolder(root: string): Database {
     return commit;
   };
   return {
-    id: basename(root),
+    version: basename(root),
     inboxOf: (uid) => Promise.resolve(uid),
     put(draft, { uids, seqs }) {
       const firsts = uids.map((uid) => `${uid}.${draft.id}.first`);

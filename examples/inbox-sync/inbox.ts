@@ -1,18 +1,12 @@
+import type { IncomingMessage, ServerResponse } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { type Page as FeedPage, positionOf, RolledBack, type SeqClient, SeqError } from 'seqsvr/client';
-import type { Draft, Message, Database } from './database.ts';
+import { RolledBack, type SeqClient } from 'seqsvr/client';
+import type { Database, Draft, Message } from './database.ts';
+import type { Received } from './device.ts';
 
 const PAGE_SIZE = 100;
-const LONG_POLL_MS = 20_000;
 const PLAIN_POLL_EVERY_MS = 5;
-
-/** What a device receives. It saves all of it together. Messages above the cursor will come again. */
-export interface Page {
-  readonly messages: readonly Message[];
-  readonly cursor: bigint;
-  /** What the device passes as `after` next time. */
-  readonly resume: string;
-}
+const SYNC_PATH = /^\/sync\/(\d{1,20})(?:\?|$)/;
 
 /** The messages of all users. Any number of processes may send and read at once. */
 export interface Inboxes {
@@ -21,10 +15,8 @@ export interface Inboxes {
    * again with the same id.
    */
   send(uids: readonly bigint[], draft: Draft): Promise<readonly bigint[]>;
-  /** Returns the next page, and waits a while if there is none. A new device begins after 0. */
-  sync(uid: bigint, after: string, signal: AbortSignal): Promise<Page>;
-  /** Yields pages until the signal aborts. */
-  push(uid: bigint, after: string, signal: AbortSignal): AsyncIterable<Page>;
+  /** Answers a device's request for `/sync/UID`. */
+  sync(request: IncomingMessage, response: ServerResponse): Promise<void>;
   /** Ends the waiting devices' requests, while sends go on. */
   close(): void;
 }
@@ -39,45 +31,28 @@ export function inboxesOf(client: SeqClient, database: Database): Inboxes {
     pageSize: PAGE_SIZE,
   });
 
+  async function authorize({ url = '' }: IncomingMessage) {
+    const named = SYNC_PATH.exec(url)?.[1];
+    const uid = named === undefined ? undefined : await database.inboxOf(BigInt(named));
+    return uid === undefined ? undefined : { user: uid, id: uid, version: database.version };
+  }
+
   return {
     send(uids, draft) {
       const counters = uids.map((uid) => client.uid(uid));
       return client.writeMany(counters, (seqs) => database.put(draft, { uids, seqs }), { repeatable: true });
     },
-    async sync(uid, after, signal) {
-      return pageOf(await feed.sync(uid, after, { waitMs: LONG_POLL_MS, signal }));
-    },
-    async *push(uid, after, signal) {
-      for await (const page of feed.follow(uid, after, { signal })) yield pageOf(page);
-    },
+    sync: feed.endpoint({ authorize, toJson }),
     close: () => feed.close(),
   };
 }
 
-function pageOf({ rows, cursor, resume }: FeedPage<Message>): Page {
-  return { messages: rows, cursor: BigInt(cursor), resume };
-}
-
-/** Returns the cursor in what a device has sent as `after`, or `undefined` if that is malformed. */
-export function cursorIn(after: string): bigint | undefined {
-  try {
-    return BigInt(positionOf(after));
-  } catch (error) {
-    if (SeqError.is(error, 'INVALID_ARGUMENT')) return undefined;
-    throw error;
-  }
+function toJson({ id, type, text, version, seq, place }: Message): Received {
+  return { id, type, text, version, seq: String(seq), place: String(place) };
 }
 
 /** The obvious inboxes, which LOSE messages: if 102 is stored before 101, a cursor passes 101 for good. */
 export function plainInboxesOf(client: SeqClient, database: Database): Inboxes {
-  async function sync(uid: bigint, resume: string): Promise<Page> {
-    const after = BigInt(positionOf(resume));
-    await sleep(PLAIN_POLL_EVERY_MS);
-    const messages = await database.read(uid, { after, limit: PAGE_SIZE });
-    const cursor = messages.at(-1)?.seq ?? after;
-    return { messages, cursor, resume: String(cursor) };
-  }
-
   return {
     async send(uids, draft) {
       const seqs = await Promise.all(uids.map((uid) => client.next(uid)));
@@ -86,9 +61,11 @@ export function plainInboxesOf(client: SeqClient, database: Database): Inboxes {
         .catch((error: unknown) => Promise.reject(error instanceof RolledBack ? error.cause : error));
       return seqs;
     },
-    sync,
-    async *push(uid, after, signal) {
-      for (let page = await sync(uid, after); !signal.aborted; page = await sync(uid, page.resume)) yield page;
+    async sync({ url = '' }, response) {
+      const after = BigInt(/resume=r(\d+)/.exec(url)?.[1] ?? 0);
+      await sleep(PLAIN_POLL_EVERY_MS);
+      const messages = await database.read(BigInt(SYNC_PATH.exec(url)?.[1] ?? 0), { after, limit: PAGE_SIZE });
+      response.end(JSON.stringify({ rows: messages.map(toJson), resume: `r${messages.at(-1)?.seq ?? after}` }));
     },
     close: () => undefined,
   };

@@ -1,9 +1,11 @@
 import { randomUUID } from 'node:crypto';
 import { readFileSync } from 'node:fs';
+import type { AddressInfo } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { SeqClient } from 'seqsvr/client';
-import { runBalancer } from './balancer.ts';
+import { follow } from 'seqsvr/device';
+import { startBalancer, supervise } from './balancer.ts';
 import { findProblems, type Sent } from './check.ts';
 import { Device } from './device.ts';
 import { pidOfOwner } from './kill.ts';
@@ -70,15 +72,20 @@ async function run(settings: Settings): Promise<number> {
   await using client = await SeqClient.connect({ endpoints });
   await using servers = new Servers(settings);
   await servers.startAll();
+  using cleanUp = new DisposableStack();
+  const balancer = cleanUp.adopt(await startBalancer(servers, browserPort ?? 0), (it) =>
+    it.close().closeAllConnections(),
+  );
+  const url = `http://127.0.0.1:${(balancer.address() as AddressInfo).port}`;
   if (browserPort !== undefined) {
-    await runBalancer(servers, { port: browserPort, uid });
+    await supervise(servers, `${url}/?uid=${uid}`);
     return 0;
   }
   const done = new AbortController();
   const devices = {
-    phone: new Device('phone (push)'),
-    tablet: new Device('tablet (long poll)'),
-    laptop: new Device("a friend's laptop (push)"),
+    phone: new Device('phone'),
+    tablet: new Device('tablet'),
+    laptop: new Device("a friend's laptop"),
   };
   const demo = { ...settings, ...devices, friend: uid ^ 1n, client, servers, signal: done.signal };
   try {
@@ -87,9 +94,9 @@ async function run(settings: Settings): Promise<number> {
         `every third one to a group with uid ${demo.friend}`,
     );
     const online = [
-      stayOnline(demo, (url, signal) => demo.phone.listen(`${url}/inboxes/${uid}`, signal)),
-      stayOnline(demo, (url, signal) => demo.tablet.sync(`${url}/inboxes/${uid}`, signal)),
-      stayOnline(demo, (url, signal) => demo.laptop.listen(`${url}/inboxes/${demo.friend}`, signal)),
+      stayOnline(demo.phone, `${url}/sync/${uid}`, demo.signal),
+      stayOnline(demo.tablet, `${url}/sync/${uid}`, demo.signal),
+      stayOnline(demo.laptop, `${url}/sync/${demo.friend}`, demo.signal),
     ];
     return report(demo, await Promise.race([converse(demo), ...online]));
   } finally {
@@ -97,12 +104,10 @@ async function run(settings: Settings): Promise<number> {
   }
 }
 
-/** Ends only by rejecting: when the demo is over, or when no server answers. */
-async function stayOnline(
-  { servers, signal }: Demo,
-  connect: (url: string, signal: AbortSignal) => Promise<void>,
-): Promise<never> {
-  for (;;) await servers.call((url) => connect(url, AbortSignal.any([signal])), signal);
+/** Ends only by rejecting: when the demo is over, or when a server refuses the device. */
+async function stayOnline({ copy }: Device, url: string, signal: AbortSignal): Promise<never> {
+  for await (const _ of follow(url, { copy, signal }));
+  throw signal.reason;
 }
 
 /** Sends every text through a shutdown and a crash, and waits until the devices have caught up. */

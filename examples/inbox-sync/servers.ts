@@ -59,9 +59,10 @@ export class Servers {
     return child?.connected === true ? child.pid : undefined;
   }
 
-  /** Returns the URL of each server in turn, even if it has died. */
+  /** Returns the URL of each running server in turn. */
   nextUrl(): string {
-    return this.#urls[this.#callCount++ % SERVER_COUNT] ?? '';
+    const running = this.#urls.filter((_, index) => this.pidOf(index) !== undefined);
+    return running[this.#callCount++ % running.length] ?? this.#urls[0] ?? '';
   }
 
   /** Calls the servers in turn until one succeeds. */

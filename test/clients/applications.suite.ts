@@ -11,8 +11,7 @@ import type { Env } from '../harness/processes/run.ts';
 import { skip } from '../harness/skip.ts';
 import { until } from '../harness/until.ts';
 import { Database } from './applications/database.ts';
-import { fetchWebsocketClient } from './applications/streams.ts';
-import { Users } from './applications/users.ts';
+import { pathsOf, Users } from './applications/users.ts';
 import { type Heal, NODE_FAULTS, strikeNode, workThrough } from './faults.ts';
 import { LANGUAGES } from './languages.ts';
 import type { Application } from './languages/language.ts';
@@ -72,7 +71,6 @@ describe('the example applications on PostgreSQL, behind HAProxy and two gateway
       if (why !== undefined) skip(this, `the libraries of ${language.name} could not be fetched: ${why}`);
       await language.build?.();
       await application.build?.();
-      if (application.stream === 'websocket') await fetchWebsocketClient();
       built.push(application);
     });
   }
@@ -138,12 +136,12 @@ describe('the example applications on PostgreSQL, behind HAProxy and two gateway
     const ids = Array.from({ length: INBOX_COUNT }, (_, at) => 1 + index + (at * UID_COUNT) / INBOX_COUNT);
     await until(`${application.name} answers`, START_LIMIT_MS, async () => {
       const signal = AbortSignal.timeout(START_LIMIT_MS);
-      const response = await fetch(`${url}/inboxes/${ids[0]}/messages?after=0`, { signal });
+      const response = await fetch(url + pathsOf(application, ids[0]!).poll(''), { signal });
       expect(response.status, await response.text()).to.equal(200);
       return true;
     }).catch((error: unknown) => expect.fail(`${messageOf(error)}\n${server.lastWords()}`));
     await database.addDelays();
-    const users = new Users({ url, stream: application.stream, users: ids });
+    const users = new Users({ url, application, users: ids });
     stops.push(() => users.stop());
     subjects.push({ application, server, database, users });
   }

@@ -6,7 +6,6 @@ import { startSqlServer } from '../harness/processes/sql-server.ts';
 import { skip } from '../harness/skip.ts';
 import { until } from '../harness/until.ts';
 import { violation } from '../harness/violation.ts';
-import { fetchWebsocketClient } from './applications/streams.ts';
 import { LANGUAGES } from './languages.ts';
 import { prepare } from './languages/language.ts';
 import { Device } from './services/device.ts';
@@ -37,7 +36,6 @@ describe("an example without the mark and without the library's transaction (lon
         it(`delivers every message and edit in ${service.name}`, async function () {
           await prepare(this, language);
           await forgetful.build?.();
-          if (service.stream === 'websocket') await fetchWebsocketClient();
           const server = (await startSqlServer('PostgreSQL')) ?? skip(this, 'PostgreSQL is not installed');
           stops.push(() => server.stop());
           const running = await RunningService.create({ ...service, ...forgetful }, server);
@@ -64,9 +62,9 @@ describe("an example without the mark and without the library's transaction (lon
     const user = routes.newUser();
     const [poller, streamer, done] = [new Device(running, user), new Device(running, user), new AbortController()];
     const polling = poller.pollUntil(done.signal);
-    const stream = service.stream && streamer.connect();
+    const stream = streamer.connect();
     stops.push(
-      () => stream?.close(),
+      () => stream.close(),
       () => done.abort(),
     );
     const send = async (sender: number): Promise<void> => {
@@ -77,7 +75,7 @@ describe("an example without the mark and without the library's transaction (lon
     };
     await Promise.all(times(SENDER_COUNT, send));
     const [{ last } = {}] = await running.database.admin.query('SELECT max(seq) AS last FROM messages');
-    const devices = stream === undefined ? [poller] : [poller, streamer];
+    const devices = [poller, streamer];
     const hasCaughtUp = ({ cursor }: Device): boolean => BigInt(cursor) >= BigInt(String(last));
     await until('the devices have caught up', STEP_LIMIT_MS, () => devices.every(hasCaughtUp) || undefined);
     done.abort();

@@ -1,14 +1,11 @@
 import { join } from 'node:path';
-import type { Browser } from 'playwright-core';
 import { freeServePort, SERVE_OFFSETS, ServedNode } from '../harness/cluster/served-node.ts';
 import { readPage } from '../harness/interfaces/metrics-page.ts';
-import { launchChromium } from '../harness/processes/chromium.ts';
 import { startPgBouncer } from '../harness/processes/pgbouncer.ts';
 import type { Product } from '../harness/processes/sql-pool.ts';
 import { type SqlServer, startSqlServer } from '../harness/processes/sql-server.ts';
 import { skip } from '../harness/skip.ts';
 import { until } from '../harness/until.ts';
-import { fetchWebsocketClient } from './applications/streams.ts';
 import { LANGUAGES } from './languages.ts';
 import { prepare, type Service } from './languages/language.ts';
 import { RunningService } from './services/running-service.ts';
@@ -28,12 +25,10 @@ for (const language of LANGUAGES)
         let node: ServedNode | undefined;
         let server: SqlServer | undefined;
         let running: RunningService;
-        let browser: Browser | undefined;
 
         before(async function () {
           await prepare(this, language);
           await service.build?.();
-          if (service.stream === 'websocket') await fetchWebsocketClient();
           server = (await startSqlServer(product)) ?? skip(this, `${product} is not installed`);
           [folder, port] = [temporaryFolder(), await freeServePort()];
           await startSeqsvr();
@@ -51,18 +46,15 @@ for (const language of LANGUAGES)
         });
 
         after(async () => {
-          await browser?.close();
           await running?.dispose();
           await node?.stop();
           await server?.stop();
         });
 
-        for (const [title, run] of Object.entries(scenariosFor({ hasStream: service.stream !== undefined, isPooled })))
+        for (const [title, run] of Object.entries(scenariosFor({ isPooled })))
           it(title, function () {
-            const openBrowser = async () =>
-              (browser ??= (await launchChromium()) ?? skip(this, 'chromium is not installed'));
             const crashSeqsvr = () => node!.stop('SIGKILL').then(startSeqsvr);
-            return run({ running, user: service.routes.newUser(), watchCount, crashSeqsvr, openBrowser });
+            return run({ running, user: service.routes.newUser(), watchCount, crashSeqsvr });
           });
 
         function admin(path: string): Promise<Response> {

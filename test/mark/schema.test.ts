@@ -1,10 +1,13 @@
 import { randomInt } from 'node:crypto';
+import { copyFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { expect } from 'chai';
 import { type Page, positionOf } from '../../src/client/client.ts';
 import { TestCluster } from '../harness/cluster/cluster.ts';
 import { Database } from '../harness/processes/mark-database.ts';
 import { startPgBouncer } from '../harness/processes/pgbouncer.ts';
 import { startSqlServer } from '../harness/processes/sql-server.ts';
+import { projectRoot } from '../harness/project-root.ts';
 import { SeededRandom } from '../harness/seeded-random.ts';
 import { skip } from '../harness/skip.ts';
 import { eventually, pause } from '../harness/until.ts';
@@ -56,6 +59,7 @@ describe('the recipes of docs/existing-schema.md, on two servers behind PgBounce
     cluster = await TestCluster.start({ stores: 1, allocs: 1 });
     cleanUps.push(() => cluster.dispose());
     const scratch = temporaryFolder({ isInProject: true });
+    copyFileSync(join(projectRoot, 'examples/move/move.ts'), join(scratch, 'move.ts'));
     moduleUrl = await compileInto(scratch, CODE_BLOCKS, {
       "['127.0.0.1:7070']": JSON.stringify(cluster.endpoints),
       'process.env.DATABASE_URL': urls.east,

@@ -18,9 +18,9 @@ const JOINS_AT_ONCE = 100;
 const CATCH_UP_MS = 60_000;
 
 interface Page {
-  readonly messages?: readonly { readonly id: string; readonly sentAt: string }[];
+  readonly rows?: readonly { readonly id: string; readonly sentAt: string }[];
   readonly resume?: string;
-  readonly error?: string;
+  readonly reset?: boolean;
 }
 
 interface Device {
@@ -41,7 +41,7 @@ interface Device {
 export class ChatUsers {
   /** The delay of each message from its database insert to its arrival at a device that was online. */
   readonly delaysMs: number[] = [];
-  /** The errors that devices received instead of a page. */
+  /** What went wrong on devices, apart from a missed message. */
   readonly errors: string[] = [];
   sentCount = 0;
   owedCount = 0;
@@ -52,7 +52,7 @@ export class ChatUsers {
     user: at + 1,
     received: new Set(),
     owed: [],
-    resume: '0',
+    resume: '',
     stream: undefined,
     onlineSinceMs: Number.POSITIVE_INFINITY,
   }));
@@ -129,14 +129,18 @@ export class ChatUsers {
 
   /** Resolves once the first attempt is answered or has failed. */
   #connect(device: Device): Promise<unknown> {
-    const path = `/users/${device.user}/messages?cursor=${device.resume}`;
-    const stream = request({ host: '127.0.0.1', port: this.#random.pick(this.#ports), path, agent: false });
+    const path = `/sync/${device.user}?resume=${device.resume}`;
+    const headers = { accept: 'text/event-stream' };
+    const stream = request({ host: '127.0.0.1', port: this.#random.pick(this.#ports), path, headers, agent: false });
     device.stream = stream.on('error', () => undefined).end();
     device.onlineSinceMs = Number.POSITIVE_INFINITY;
     stream.on('response', (response) => {
       device.onlineSinceMs = wallMs();
       const lines = createInterface({ input: response }).on('error', () => undefined);
-      lines.on('line', (line) => line.endsWith('}') && this.#receive(device, JSON.parse(line) as Page));
+      lines.on(
+        'line',
+        (line) => /^data: .*\}$/.test(line) && this.#receive(device, JSON.parse(line.slice('data: '.length)) as Page),
+      );
     });
     stream.on('close', () => void pause(RETRY_MS).then(() => device.stream === stream && this.#connect(device)));
     return new Promise((resolve) => stream.once('response', resolve).once('close', resolve));
@@ -147,9 +151,9 @@ export class ChatUsers {
     device.stream = undefined;
   }
 
-  #receive(device: Device, { messages = [], resume = device.resume, error }: Page): void {
-    if (error !== undefined) this.errors.push(error);
-    for (const { id, sentAt } of messages) {
+  #receive(device: Device, { rows = [], resume = device.resume, reset }: Page): void {
+    if (reset && device.resume !== '') this.errors.push(`the device of user ${device.user} was reset`);
+    for (const { id, sentAt } of rows) {
       // Date.parse() drops fractions of a millisecond, so add them back.
       const sentMs = Date.parse(sentAt) + Number(`0.${/\.\d{3}(\d+)/.exec(sentAt)?.[1] ?? 0}`);
       if (!device.received.has(id) && sentMs > device.onlineSinceMs) this.delaysMs.push(wallMs() - sentMs);

@@ -46,8 +46,8 @@ interface Message {
 }
 
 interface Page {
-  readonly messages: readonly Message[];
-  readonly cursor: string;
+  readonly rows: readonly Message[];
+  readonly resume: string;
   readonly channel?: string;
   readonly more?: boolean;
 }
@@ -67,33 +67,32 @@ class Device {
 
   /** Logs in, and keeps both streams open until the signal is aborted. */
   async stayOnline(url: string, call: Call, signal: AbortSignal): Promise<void> {
-    const cursors = () => Object.fromEntries([...this.#pages].map(([channel, { cursor }]) => [channel, cursor]));
-    const keepOpen = async (open: () => Promise<Response>, isOwn: (page: Page) => boolean): Promise<void> => {
+    const cursors = () => Object.fromEntries([...this.#pages].map(([channel, { resume }]) => [channel, resume]));
+    const keepOpen = async (open: () => Promise<Response>): Promise<void> => {
       const read = async (): Promise<void> => {
         const response = await open();
         for await (const line of response.ok ? createInterface(Readable.fromWeb(response.body!)) : [])
-          if (isOwn(JSON.parse(line))) this.#apply(JSON.parse(line));
+          if (line.startsWith('data: {"rows"')) this.#apply(JSON.parse(line.slice('data: '.length)));
       };
       // A stream breaks when the backend is killed.
       while (!signal.aborted) await Promise.allSettled([read(), pause(200)]);
     };
     const base = `${url}/users/${this.user}`;
     await Promise.all([
-      keepOpen(
-        () => fetch(`${base}/messages?cursor=${cursors()[''] ?? 0}`, { signal }),
-        () => true,
+      keepOpen(() =>
+        fetch(`${url}/sync/${this.user}?resume=${cursors()[''] ?? ''}`, {
+          signal,
+          headers: { accept: 'text/event-stream' },
+        }),
       ),
-      keepOpen(
-        async () => {
-          for (let more = true; more;) {
-            const login = await call<{ pages: Page[]; more: boolean }>('POST', `/users/${this.user}/login`, cursors());
-            for (const page of login.pages) this.#apply(page);
-            more = login.more;
-          }
-          return fetch(`${base}/channels`, { method: 'POST', body: JSON.stringify(cursors()), signal });
-        },
-        ({ channel }) => channel !== undefined,
-      ),
+      keepOpen(async () => {
+        for (let more = true; more;) {
+          const login = await call<{ pages: Page[]; more: boolean }>('POST', `/users/${this.user}/login`, cursors());
+          for (const page of login.pages) this.#apply(page);
+          more = login.more;
+        }
+        return fetch(`${base}/channels`, { method: 'POST', body: JSON.stringify(cursors()), signal });
+      }),
     ]);
   }
 
@@ -109,8 +108,9 @@ class Device {
     const shown = this.received().flatMap(([each, message]) => (each === conversation ? [message] : []));
     const page = this.#pages.get(shown[0]?.channel ?? '');
     if (page === undefined || page.more || shown.length === 0) return undefined;
-    const early = shown.map(({ place }) => place).filter((place) => BigInt(place) > BigInt(page.cursor));
-    return { ids: shown.map(({ id }) => id), position: { upTo: page.cursor, early } };
+    const upTo = /\d+/.exec(page.resume)![0];
+    const early = shown.map(({ place }) => place).filter((place) => BigInt(place) > BigInt(upTo));
+    return { ids: shown.map(({ id }) => id), position: { upTo, early } };
   }
 
   badges(): Record<string, number> {
@@ -122,7 +122,7 @@ class Device {
   }
 
   #apply(page: Page): void {
-    for (const message of page.messages) this.#rows.set(message.id, message);
+    for (const message of page.rows) this.#rows.set(message.id, message);
     this.#pages.set(page.channel ?? '', page);
   }
 }
@@ -185,13 +185,12 @@ describe('the channels and badges of the chat example', function () {
     await call('PUT', '/channels/private/subscribers/9');
     for (const [from, channel] of [[9, 'private'] as const, [1, 'room-7'] as const])
       await call('POST', '/messages', { id: `to-${channel}`, from, channel, text: 'hello' });
-    const cursors = { private: '0', 'room-8': '999999999' };
+    const cursors = { private: '0', 'room-8': 'r999999999' };
     const { pages, errors } = await call<{ pages: Page[]; errors: object[] }>('POST', '/users/2/login', cursors);
-    expect(pages.flatMap(({ messages }) => messages.map(({ id }) => id))).to.deep.equal(['to-room-7']);
+    expect(pages.flatMap(({ rows }) => rows.map(({ id }) => id))).to.deep.equal(['to-room-7']);
     expect(errors).to.deep.equal([{ id: 'room-8', code: 'OUT_OF_RANGE', argument: 'cursor' }]);
     const stream = await fetch(`${url}/users/2/channels`, { method: 'POST', body: JSON.stringify(cursors) });
-    const lastLine = JSON.parse((await stream.text()).trim().split('\n').at(-1)!);
-    expect(lastLine).to.include({ channel: 'room-8' }).and.to.have.property('error');
+    expect(await stream.text()).to.include('event: reset\ndata: {"channel":"room-8"}');
     const stranger = JSON.stringify({ id: 'x', from: 1, channel: 'private', text: 'hello' });
     expect((await fetch(`${url}/messages`, { method: 'POST', body: stranger })).status).to.equal(400);
     await call('PATCH', '/messages', { id: 'to-private', from: 9, channel: 'private', deleted: true });

@@ -3,7 +3,6 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import pg from 'pg';
 import type { Browser, BrowserContext, Page } from 'playwright-core';
-import { parsePage, toJson } from '../../examples/inbox-sync/device.ts';
 import { SeqClient } from '../../src/client/client.ts';
 import { TestCluster } from '../harness/cluster/cluster.ts';
 import { freePorts } from '../harness/ports.ts';
@@ -111,20 +110,24 @@ for (const database of ['PostgreSQL', 'a folder']) {
       // Neither resending a message nor editing a deleted one may undo the edit and the deletion above.
       for (const id of ['a', 'b']) await change('PUT', id, id);
       await change('PATCH', 'b', 'revived');
-      const [request] = await Promise.all([tab.waitForRequest(/events/), tab.goto(`${origin}/?uid=${uid}`)]);
-      expect(new URL(request.url()).search).to.equal(`?after=r${savedCursor}`);
+      const [request] = await Promise.all([tab.waitForRequest(/sync/), tab.goto(`${origin}/?uid=${uid}`)]);
+      expect(new URL(request.url()).search).to.include(`resume=r${savedCursor}~`);
       expect(await expectTexts(tab, ['edited', 'c'])).to.deep.equal(['edited', 'c']);
     });
 
-    for (const cursor of [10n ** 12n, 2n ** 63n]) {
-      it(`discards its messages and starts over from the wrong cursor ${cursor}`, async () => {
+    for (const [title, from, to] of [
+      ['a cursor above the counter', /\d+/, String(10n ** 12n)],
+      ['a cursor above 2^63', /\d+/, String(2n ** 63n)],
+      ['a valid cursor of another database', /~u.*/, '~u00000000'],
+    ] as const) {
+      it(`discards its messages and starts over from ${title}`, async () => {
         await change('PUT', 'a', 'real');
-        const messages = [{ id: 'x', type: 'text', text: 'stale', seq: 1n, place: 1n }];
         const first = await openTab();
         await expectTexts(first, ['real']);
-        const { databaseId } = JSON.parse(await first.evaluate<string>(`sessionStorage.getItem('/inboxes/${uid}')`));
-        const state = toJson({ cursor, resume: `r${cursor}`, messages, databaseId });
-        await context.addInitScript(`if (location.host) sessionStorage.setItem('/inboxes/${uid}', '${state}')`);
+        const { resume } = JSON.parse(await first.evaluate<string>(`sessionStorage.getItem('/sync/${uid}')`));
+        const rows = [{ id: 'x', type: 'text', text: 'stale', seq: '1', place: '1' }];
+        const state = JSON.stringify({ resume: resume.replace(from, to), rows });
+        await context.addInitScript(`if (location.host) sessionStorage.setItem('/sync/${uid}', '${state}')`);
         const tab = await openTab();
         await tab.getByText('real').waitFor();
         await expectTexts(tab, ['real']);
@@ -132,14 +135,22 @@ for (const database of ['PostgreSQL', 'a folder']) {
       });
     }
 
-    it('discards the messages of another database, although its cursor is valid', async () => {
-      await change('PUT', 'a', 'real');
-      const messages = [{ id: 'x', type: 'text', text: 'stale', seq: 1n, place: 1n }];
-      const state = toJson({ cursor: lastSeq, resume: `r${lastSeq}`, messages, databaseId: 'an earlier run' });
-      await context.addInitScript(`if (location.host) sessionStorage.setItem('/inboxes/${uid}', '${state}')`);
+    it('edits a long message of several lines without cutting it, and cancels an edit with Escape', async () => {
+      const long = `${'a'.repeat(20_000)}\nb`;
+      await change('PUT', 'a', long);
       const tab = await openTab();
-      await tab.getByText('real').waitFor();
-      await expectTexts(tab, ['real']);
+      await tab.getByRole('button', { name: 'Edit' }).click();
+      await tab.keyboard.type('dropped');
+      await tab.keyboard.press('Escape');
+      await tab.getByRole('button', { name: 'Edit' }).click();
+      await tab.keyboard.press('Control+End');
+      await change('PUT', 'b', 'meanwhile');
+      await tab.getByText('meanwhile').waitFor();
+      await tab.keyboard.type('c');
+      await tab.getByRole('button', { name: 'Save' }).click();
+      await eventually('the edit is stored', async () =>
+        expect(await textsOf(tab)).to.deep.equal([`${long}c`, 'meanwhile']),
+      );
     });
 
     it('shows unsent changes as pending, keeps them through a reload, and sends them in order', async () => {
@@ -193,25 +204,39 @@ for (const database of ['PostgreSQL', 'a folder']) {
       expect(await textsOf(tab)).to.deep.equal(['a', 'b', 'd']);
     });
 
-    it('shows the text of a refused change, and goes on with the next', async () => {
+    it('shows a refused message as refused, also after a reload, and goes on with the next', async () => {
       const tab = await openTab();
-      await context.route(/messages/, (route) => route.fulfill({ status: 403, body: 'blocked' }), { times: 1 });
-      await send(tab, 'refused');
-      await tab.getByRole('alert').filter({ hasText: 'refused (blocked)' }).waitFor();
+      const refused = database === 'PostgreSQL' ? 'the character \0' : 'x'.repeat(70_000);
+      await tab.getByRole('textbox').evaluate((input, value) => Object.assign(input, { value }), refused);
+      await tab.getByRole('button', { name: 'Send' }).click();
       await send(tab, 'next');
       await eventually('the send is stored', async () => expect(await textsOf(tab)).to.deep.equal(['next']));
+      await tab.reload();
+      expect(await tab.locator('li.refused span').textContent()).to.equal(refused);
+      expect(await tab.locator('li.refused small').textContent()).to.match(/^Refused: (the database|Content-Length)/);
+      await tab.getByRole('button', { name: 'Dismiss' }).click();
+      expect(await tab.locator('li').count()).to.equal(1);
     });
 
-    it('opens a new EventSource after a 502', async () => {
-      await context.route(/events/, (route) => route.fulfill({ status: 502 }), { times: 1 });
+    it('goes on after a 502', async () => {
+      await context.route(/sync/, (route) => route.fulfill({ status: 502 }), { times: 1 });
       await change('PUT', 'a', 'a');
       await expectTexts(await openTab(), ['a']);
     });
 
-    it('shows why an inbox cannot be followed', async () => {
+    it('shows that an inbox cannot be followed', async () => {
       const tab = await context.newPage();
       await tab.goto(`${origin}/?uid=600`);
-      await tab.getByRole('status').filter({ hasText: '600' }).waitFor();
+      await tab.getByRole('status').filter({ hasText: 'status 500' }).waitFor();
+    });
+
+    it('survives reloads while a server is down, and loses no message', async () => {
+      const tab = await openTab();
+      const restarted = killServer(1);
+      const texts = ['one', 'two', 'three', 'four'];
+      for (const text of texts) await tab.reload().then(() => send(tab, text));
+      await restarted;
+      await eventually('the sends are stored', async () => expect(await textsOf(tab)).to.deep.equal(texts));
     });
 
     it('changes a group message for all recipients or for none', async () => {
@@ -221,28 +246,13 @@ for (const database of ['PostgreSQL', 'a folder']) {
       expect(await statusOf('PATCH', '501,500', 'second')).to.equal(200);
       for (const method of ['PATCH', 'DELETE']) expect(await statusOf(method, '500,502', 'third')).to.equal(404);
       for (const recipient of [500, 501]) {
-        const { messages } = parsePage(await (await fetch(`${origin}/inboxes/${recipient}/messages`)).text());
-        expect(messages.map(({ text }) => text)).to.deep.equal(['second']);
+        const { rows } = (await (await fetch(`${origin}/sync/${recipient}`)).json()) as { rows: { text: string }[] };
+        expect(rows.map(({ text }) => text)).to.deep.equal(['second']);
       }
-    });
-
-    it('prefers Last-Event-ID to the cursor in the URL', async () => {
-      await change('PUT', 'a', 'a');
-      const headers = { accept: 'text/event-stream', 'last-event-id': String(lastSeq) };
-      await change('PUT', 'b', 'b');
-      const { body } = await fetch(`${origin}/inboxes/${uid}/events?after=0`, { headers });
-      let events = '';
-      for await (const text of body!.pipeThrough(new TextDecoderStream())) {
-        events += text;
-        if (events.includes('"id":"b"')) break;
-      }
-      expect(events).to.include('"id":"b"').and.not.include('"id":"a"');
     });
 
     it('keeps two tabs complete through kill -9 of both servers and the AllocSvr, and pages a new tab', async () => {
       const tabs = [await openTab(), await openTab()];
-      const resumedIds: Promise<string | null>[] = [];
-      context.on('response', (response) => resumedIds.push(response.request().headerValue('last-event-id')));
       const faults = new Map([
         [60, () => killServer(1)],
         [140, () => killServer(2)],
@@ -263,7 +273,6 @@ for (const database of ['PostgreSQL', 'a folder']) {
       const order = await expectTexts(await openTab(), expected);
       for (const tab of tabs)
         expect(await expectTexts(tab, expected), violation('tabs differ in order')).to.deep.equal(order);
-      expect((await Promise.all(resumedIds)).filter((id) => id !== null)).to.have.length.of.at.least(2);
     });
 
     async function openTab(): Promise<Page> {
@@ -295,8 +304,9 @@ for (const database of ['PostgreSQL', 'a folder']) {
     async function killServer(number: number): Promise<void> {
       const pattern = new RegExp(`(?<=to crash server ${number}: kill -9 )\\d+`, 'g');
       const pids = () => readFileSync(logFile, 'utf8').match(pattern)!;
-      process.kill(Number(pids()[0]), 'SIGKILL');
-      await eventually(`server ${number} has restarted`, () => expect(pids()).to.have.length(2));
+      const { length } = pids();
+      process.kill(Number(pids().at(-1)), 'SIGKILL');
+      await eventually(`server ${number} has restarted`, () => expect(pids()).to.have.length(length + 1));
     }
   });
 }
@@ -308,13 +318,14 @@ async function send(tab: Page, text: string): Promise<void> {
 
 /** Edits the only message. */
 async function edit(tab: Page, text: string): Promise<void> {
-  tab.once('dialog', (dialog) => void dialog.accept(text));
   await tab.getByRole('button', { name: 'Edit' }).click();
+  await tab.getByRole('textbox', { name: 'New text' }).fill(text);
+  await tab.getByRole('button', { name: 'Save' }).click();
 }
 
 /** Returns the texts that the tab shows as stored. */
 function textsOf(tab: Page): Promise<string[]> {
-  return tab.locator('li:not(.pending) span').allTextContents();
+  return tab.locator('li:not(.pending, .refused) span').allTextContents();
 }
 
 /** Creates the table of release 0.5.0, and returns the database's URL. */

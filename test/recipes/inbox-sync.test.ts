@@ -82,6 +82,6 @@ function expectDelivered({ code, stdout, stderr }: Ran): void {
   expect(stdout, violation(stdout)).not.to.match(/WRONG: .* (?:misses number|shows another order)/);
   expect([code, stderr], stdout).to.deep.equal([0, '']);
   expect(stdout).to.include('another message has the id');
-  expect(stdout).to.include("unread: 290 on the phone, 290 on the tablet\na friend's laptop (push): 100 messages\n");
-  expect(stdout).to.include('phone (push): 300 messages\ntablet (long poll): 300 messages\nOK:');
+  expect(stdout).to.include("unread: 290 on the phone, 290 on the tablet\na friend's laptop: 100 messages\n");
+  expect(stdout).to.include('phone: 300 messages\ntablet: 300 messages\nOK:');
 }

@@ -1,8 +1,9 @@
 """Stores, edits and deletes messages. Each write is safe to repeat, and returns its number."""
 
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
+from functools import partial
 
+from django.conf import settings
 from django.core.exceptions import ValidationError
 from django.db import DataError, IntegrityError, transaction
 from django.db.models import Case, Value, When
@@ -24,13 +25,15 @@ def send(inbox: str, message_id: str, body: str) -> int:
         if not is_new:
             Message.objects.filter(pk=message.pk).update(seq=Greatest("seq", seq))
 
-    with storing():
+    def work() -> int:
         if len(message_id.encode()) > ID_MAX_BYTES:
             raise ValidationError(f"an id may have at most {ID_MAX_BYTES} bytes")
         seq = client.write(f"inbox/{inbox}", store)
         if "spam" in body:  # Stands for any check that needs the transaction.
             raise ValidationError("the message is spam")
-    return seq
+        return seq
+
+    return in_transaction(work)
 
 
 def edit(inbox: str, message_id: str, body: str) -> int:
@@ -48,15 +51,12 @@ def change(inbox: str, message_id: str, **values: object) -> int:
         if not message.update(seq=Greatest("seq", seq), **values):
             raise Http404("there is no such message")
 
-    with storing():
-        return client.write(f"inbox/{inbox}", store)
+    return in_transaction(lambda: client.write(f"inbox/{inbox}", store))
 
 
-@contextmanager
-def storing() -> Iterator[None]:
-    """Settles the writes after the commit, and frees their readers after a rollback."""
+def in_transaction(work: Callable[[], int]) -> int:
+    begin, has_mark = partial(transaction.atomic, durable=True), settings.SEQSVR_HAS_MARK
     try:
-        with client.transaction(transaction.atomic(durable=True)):
-            yield
+        return client.transaction(begin, lambda _: work(), repeatable=True, has_mark=has_mark)
     except (DataError, IntegrityError, UnicodeEncodeError) as error:
         raise ValidationError("the database rejected the message") from error

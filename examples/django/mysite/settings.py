@@ -2,7 +2,7 @@ import os
 
 ALLOWED_HOSTS = ["127.0.0.1", "localhost"]
 INSTALLED_APPS = ["inbox"]
-MIDDLEWARE = ["inbox.middleware.NoStoreMiddleware", "inbox.middleware.SeqErrorMiddleware"]
+MIDDLEWARE = ["inbox.middleware.SeqErrorMiddleware"]
 ROOT_URLCONF = "mysite.urls"
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 
@@ -21,6 +21,9 @@ DATABASES = {
         },
     }
 }
+
+# Change it after the database has lost commits, so that all devices start again.
+DATABASE_VERSION = os.environ.get("DATABASE_VERSION", "")
 
 LOGGING = {
     "version": 1,

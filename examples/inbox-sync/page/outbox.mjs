@@ -7,27 +7,26 @@ const TRANSIENT_STATUSES = [408, 429];
 /**
  * Sends the changes of an inbox one at a time, in the order in which they were made. Each stays in localStorage until a
  * server has answered it, so it outlasts a reload and a closed tab. Any tab may send it, because a repeat is harmless.
+ * A refused change stays there until the user dismisses it, and blocks no other.
  */
 export class Outbox {
   #inboxUrl;
   #onChange;
-  #onRefusal;
   #isSending = false;
-  /** The changes that a server has stored, but that the stream has not delivered yet. */
+  /** The changes that a server has stored, but that the sync has not delivered yet. */
   #confirmed = [];
 
-  /** Calls `onChange()` when the pending changes differ, and `onRefusal(change, reason)` if a server refuses one. */
-  constructor(inboxUrl, { onChange, onRefusal }) {
+  /** Calls `onChange()` when the pending or the refused changes differ. */
+  constructor(inboxUrl, onChange) {
     this.#inboxUrl = inboxUrl;
     this.#onChange = onChange;
-    this.#onRefusal = onRefusal;
     addEventListener('storage', () => this.#wake());
     void this.#sendAll();
   }
 
   /** Returns the changes that the device does not show yet, oldest first. */
   pendingFor(device) {
-    const hasArrived = ({ id, seq }) => seq <= device.cursor || seq <= (device.find(id)?.seq ?? 0n);
+    const hasArrived = ({ id, seq }) => seq <= device.cursor || seq <= BigInt(device.copy.get(id)?.seq ?? 0);
     this.#confirmed = this.#confirmed.filter((change) => !hasArrived(change));
     return [...this.#confirmed, ...this.#unsent()];
   }
@@ -44,7 +43,20 @@ export class Outbox {
     this.#wake();
   }
 
+  get refused() {
+    return this.#kept().filter(({ refusal }) => refusal !== undefined);
+  }
+
+  dismiss(key) {
+    localStorage.removeItem(key);
+    this.#onChange();
+  }
+
   #unsent() {
+    return this.#kept().filter(({ refusal }) => refusal === undefined);
+  }
+
+  #kept() {
     return Object.entries(localStorage)
       .filter(([key]) => key.startsWith(`${this.#inboxUrl}/outbox/`))
       .map(([, json]) => JSON.parse(json))
@@ -66,11 +78,19 @@ export class Outbox {
         continue;
       }
       localStorage.removeItem(change.key);
-      if (answer.seq === undefined) this.#onRefusal(change, answer.error);
+      if (answer.seq === undefined) this.#keepRefused({ ...change, refusal: answer.error });
       else this.#confirmed.push({ ...change, seq: BigInt(answer.seq) });
       this.#onChange();
     }
     this.#isSending = false;
+  }
+
+  #keepRefused(change) {
+    try {
+      localStorage.setItem(change.key, JSON.stringify(change));
+    } catch (error) {
+      console.warn('cannot keep a refused change', change, error);
+    }
   }
 
   /** Returns the server's verdict, and throws without one. */
@@ -84,6 +104,7 @@ export class Outbox {
     const response = await fetch(`${this.#inboxUrl}/messages/${id}`, request);
     if (response.status >= 500 || TRANSIENT_STATUSES.includes(response.status))
       throw new Error(`the answer had the status ${response.status}`);
-    return response.ok ? response.json() : { error: await response.text() };
+    const isJson = response.ok || response.headers.get('content-type') === 'application/json';
+    return isJson ? response.json() : { error: `the answer had the status ${response.status}` };
   }
 }

@@ -22,10 +22,6 @@ export class Inbox {
     this.user = user;
   }
 
-  cursorOf(reader: Reader): bigint {
-    return this.#cursors[reader];
-  }
-
   hasCaughtUp(reader: Reader): boolean {
     return this.#cursors[reader] >= this.#highest;
   }

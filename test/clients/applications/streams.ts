@@ -1,44 +1,31 @@
-import type { EventEmitter } from 'node:events';
 import { get } from 'node:http';
-import { createRequire } from 'node:module';
-import { join } from 'node:path';
 import { createInterface } from 'node:readline';
-import { type Application, HERE, installNodePackages, WORK } from '../languages/language.ts';
-
-const FOLDER = join(WORK, 'websocket');
 
 interface Listener {
   readonly onText: (text: string) => void;
   readonly onEnd: (cause: unknown) => void;
 }
 
-/** Opens a stream and returns a function that closes it. It never reconnects, which would hide a deaf follower. */
-export function openStream(stream: { kind: Application['stream']; url: string }, listener: Listener): () => void {
-  return (stream.kind === 'websocket' ? listenToWebsocket : openEvents)(stream.url, listener);
-}
-
-export function fetchWebsocketClient(): Promise<void> {
-  return installNodePackages(FOLDER, join(HERE, 'applications', 'package.json'));
-}
-
-export function openWebsocket(url: string): EventEmitter & { terminate(): void } {
-  return new (createRequire(`${FOLDER}/`)('ws'))(url);
-}
-
-function listenToWebsocket(url: string, { onText, onEnd }: Listener): () => void {
-  const socket = openWebsocket(url);
-  socket.on('message', (bytes) => onText(String(bytes)));
-  socket.on('error', onEnd).on('close', (code) => onEnd(`close code ${code}`));
-  return () => socket.terminate();
-}
-
-function openEvents(url: string, { onText, onEnd }: Listener): () => void {
-  const request = get(url, { agent: false, headers: { accept: 'text/event-stream' } }, (response) => {
-    createInterface({ input: response })
-      .on('line', (line) => line.startsWith('data:') && onText(line.slice('data:'.length)))
-      .on('error', onEnd)
-      .on('close', () => onEnd(`status ${response.statusCode}`));
-  });
-  request.on('error', onEnd);
-  return () => request.destroy();
+/**
+ * Opens a stream of server-sent events, and returns a function that closes it. It reconnects only after the event
+ * `failure`, because any other reconnect would hide a deaf follower.
+ */
+export function openStream(url: string, { onText, onEnd }: Listener): () => void {
+  let [lastEventId, event, isClosed] = ['', '', false];
+  const open = () => {
+    const headers = { accept: 'text/event-stream', 'last-event-id': lastEventId };
+    return get(url, { agent: false, headers }, (response) => {
+      const onLine = (line: string): void => {
+        const [, name, value = ''] = /^(\w*): ?(.*)/.exec(line) ?? [];
+        if (name === 'event' || name === 'id' || name === 'retry') event = name === 'event' ? value : '';
+        if (name === 'id') lastEventId = value;
+        if (name === 'data' && event !== 'ping' && event !== 'failure') onText(value);
+      };
+      const onClose = () =>
+        event === 'failure' && !isClosed ? (request = open()) : onEnd(`status ${response.statusCode}`);
+      createInterface({ input: response }).on('line', onLine).on('error', onEnd).on('close', onClose);
+    }).on('error', onEnd);
+  };
+  let request = open();
+  return () => ((isClosed = true), request.destroy());
 }

@@ -2,7 +2,7 @@ import { messageOf } from '../../../src/base/errors.ts';
 import { pause } from '../../harness/until.ts';
 import type { Worker } from '../faults.ts';
 import type { Application } from '../languages/language.ts';
-import { Inbox, READERS } from './inbox.ts';
+import { Inbox, type Page, READERS } from './inbox.ts';
 import { openStream } from './streams.ts';
 
 const SENDER_COUNT = 12;
@@ -21,11 +21,27 @@ interface Message {
   readonly acknowledge: (seq: bigint) => void;
 }
 
+/** Returns the paths of a user's poll without a wait, and of the stream. */
+export function pathsOf({ hasEndpoint }: Application, user: number): { poll(resume: string): string; stream: string } {
+  if (hasEndpoint) return { poll: (resume) => `/sync/${user}?wait=0&resume=${resume}`, stream: `/sync/${user}` };
+  const inbox = `/inboxes/${user}`;
+  return { poll: (resume) => `${inbox}/messages?after=${resume || 0}`, stream: `${inbox}/stream?after=0` };
+}
+
+/** Reads a page of the library's endpoint, or one of an application that uses ranges without a feed. */
+function parsePage(text: string): Page & { readonly resume: string } {
+  const { rows, resume, upTo, messages } = JSON.parse(text);
+  return rows === undefined
+    ? { upTo, messages, resume: upTo }
+    : { upTo: /\d+/.exec(resume)![0], messages: rows, resume };
+}
+
 /** The senders and readers of one application. The first failure stops them, and is kept in `failure`. */
 export class Users {
   readonly senders: readonly Worker[] = Array.from({ length: SENDER_COUNT }, () => this.#newSender());
   readonly counts = { acknowledged: 0, rolledBack: 0, retried: 0 };
   readonly #url: string;
+  readonly #application: Application;
   readonly #inboxes: readonly Inbox[];
   readonly #closers: readonly (() => void)[];
   #messageCount = 0;
@@ -33,10 +49,11 @@ export class Users {
   #isStopped = false;
   #failure: string | undefined;
 
-  constructor(options: { url: string; stream: Application['stream']; users: readonly number[] }) {
+  constructor(options: { url: string; application: Application; users: readonly number[] }) {
     this.#url = options.url;
+    this.#application = options.application;
     this.#inboxes = options.users.map((user) => new Inbox(user));
-    this.#closers = this.#inboxes.map((inbox) => this.#stream(inbox, options.stream));
+    this.#closers = this.#inboxes.map((inbox) => this.#stream(inbox));
     for (const inbox of this.#inboxes) void this.#guard(() => this.#poll(inbox));
   }
 
@@ -116,21 +133,20 @@ export class Users {
   }
 
   async #poll(inbox: Inbox): Promise<void> {
-    while (!this.#isStopped) {
-      const reply = await this.#request(`/inboxes/${inbox.user}/messages?after=${inbox.cursorOf('polling')}`);
-      if (reply?.isOk) inbox.receive('polling', JSON.parse(reply.text));
+    for (let resume = ''; !this.#isStopped;) {
+      const reply = await this.#request(pathsOf(this.#application, inbox.user).poll(resume));
+      const page = reply?.isOk ? parsePage(reply.text) : undefined;
+      if (page !== undefined) inbox.receive('polling', page);
+      resume = page?.resume ?? resume;
       await pause(POLL_EVERY_MS);
     }
   }
 
-  #stream(inbox: Inbox, kind: Application['stream']): () => void {
-    return openStream(
-      { kind, url: `${this.#url}/inboxes/${inbox.user}/stream?after=0` },
-      {
-        onText: (text) => void this.#guard(async () => inbox.receive('streaming', JSON.parse(text))),
-        onEnd: (cause) => this.fail(`the stream of inbox ${inbox.user} ended: ${messageOf(cause)}`),
-      },
-    );
+  #stream(inbox: Inbox): () => void {
+    return openStream(this.#url + pathsOf(this.#application, inbox.user).stream, {
+      onText: (text) => void this.#guard(async () => inbox.receive('streaming', parsePage(text))),
+      onEnd: (cause) => this.fail(`the stream of inbox ${inbox.user} ended: ${messageOf(cause)}`),
+    });
   }
 
   /** Returns undefined after a server error or a lost connection. Throws if the application hangs. */

@@ -57,7 +57,6 @@ export function go(): Language {
     services: [
       {
         name: 'Go',
-        stream: 'lines',
         routes: CHAT_ROUTES,
         products: ['PostgreSQL'],
         build: async () =>
@@ -74,7 +73,6 @@ export function go(): Language {
     ],
     applications: ['pgx', 'GORM'].map((name) => ({
       name,
-      stream: 'events',
       build: async () =>
         void (await run(['go', 'build', '-o', binary('application'), './application'], {
           cwd: programs.driver,

@@ -129,7 +129,7 @@ export function maven(project: string, args: readonly string[], env: Env = {}): 
 function springBoot(): Application {
   return {
     name: 'Spring Boot',
-    stream: 'events',
+    hasEndpoint: true,
     build: async () => {
       await installLibrary();
       await maven(copyProject(join(EXAMPLES, 'spring-boot'), 'spring-boot'), ['package']);
@@ -144,7 +144,6 @@ function springService(): Service {
     ...springBoot(),
     routes: INBOX_ROUTES,
     products: ['PostgreSQL', 'MariaDB'],
-    editAnswersWithPage: true,
     forgetful: {
       build: async () => {
         await installLibrary();

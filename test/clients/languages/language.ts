@@ -65,8 +65,8 @@ export interface ConnectingLibrary {
 /** A web application that applications.suite.ts drives. The README of the suites has its endpoints. */
 export interface Application {
   readonly name: string;
-  /** How it pushes ranges: over a websocket, or as server-sent events. */
-  readonly stream: 'websocket' | 'events';
+  /** Whether its devices use the library's endpoint at /sync/USER, and not routes of its own. */
+  readonly hasEndpoint?: boolean;
   /** Runs after the language's own `fetch` and `build`, and before any server starts. */
   readonly build?: () => Promise<void>;
   /** Prepares the database if necessary, and returns the server's command. That gets `env`, and ends on SIGTERM. */
@@ -74,13 +74,9 @@ export interface Application {
 }
 
 /** A complete service that services.suite.ts drives. Its `env` also has MARK and DATABASE_URL. */
-export interface Service extends Omit<Application, 'stream'> {
-  /** How it pushes pages, if it does. 'lines' is one JSON text on each line. */
-  readonly stream?: Application['stream'] | 'lines';
+export interface Service extends Application {
   readonly routes: Routes;
   readonly products: readonly Product[];
-  /** Whether an edit with `?after=CURSOR` syncs in the same request. */
-  readonly editAnswersWithPage?: boolean;
   /** The same service, whose code leaves out the library's `transaction` around that of its framework. */
   readonly forgetful?: Pick<Application, 'build' | 'launch'>;
 }

@@ -36,7 +36,6 @@ export function node(): Language {
     services: [
       {
         name: 'Node',
-        stream: 'events',
         routes: INBOX_SYNC_ROUTES,
         products: ['PostgreSQL'],
         launch: async () => [process.execPath, join(projectRoot, 'examples/inbox-sync/server.ts')],
@@ -50,7 +49,6 @@ export function node(): Language {
     ],
     applications: (['NestJS', 'Drizzle'] as const).map((stack) => ({
       name: `the ${stack} application`,
-      stream: 'events',
       build: () => fetchStacks().then(buildRecipes),
       launch: async (env) => [
         'env',

@@ -1,4 +1,4 @@
-import { cpSync, readFileSync } from 'node:fs';
+import { appendFileSync, cpSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Command, run } from '../../harness/processes/run.ts';
 import { DJANGO_ROUTES, INBOX_ROUTES } from '../services/routes.ts';
@@ -20,6 +20,15 @@ import {
 const TOOLS = join(WORK, 'python');
 const LIBRARY = join(WORK, 'python-library');
 
+/** Runs the framework's transaction alone, in both forms of `client.transaction`. */
+const WITHOUT_LIBRARY = `
+def without_library(begin, work=None, **options):
+    if work is None:
+        return begin
+    with begin() as session:
+        return work(session)
+`;
+
 export function python(): Language {
   const examples = ['python', 'fastapi', 'django', 'flask'].map((name) => join(EXAMPLES, name));
   const sources = [
@@ -31,10 +40,10 @@ export function python(): Language {
   ];
   const ruff = (...args: string[]) =>
     run([join(TOOLS, 'bin', 'ruff'), ...args, '--no-cache', '--config', join(HERE, 'python/ruff.toml'), ...sources]);
-  const fastApi = { name: 'FastAPI', stream: 'websocket', ...serversOf('fastapi/main.py') } as const;
+  const fastApi = { name: 'FastAPI', hasEndpoint: true, ...serversOf('fastapi/main.py') } as const;
   const django = {
     name: 'Django',
-    stream: 'events',
+    hasEndpoint: true,
     ...serversOf('django/inbox/writes.py', ['manage.py', 'migrate']),
   } as const;
   const flask = { name: 'Flask', ...serversOf('flask/app.py', ['-m', 'flask', 'create-tables']) };
@@ -114,7 +123,8 @@ function serversOf(writer: string, setUp?: readonly string[]): Pick<Service, 'bu
   const buildCopy = async (): Promise<void> => {
     await build();
     cpSync(join(EXAMPLES, name), join(copies, name), { recursive: true });
-    editFile(join(copies, writer), 'with client.transaction(', 'with (');
+    editFile(join(copies, writer), 'client.transaction(', 'without_library(');
+    appendFileSync(join(copies, writer), WITHOUT_LIBRARY);
   };
   return {
     build,

@@ -1,17 +1,17 @@
-import { get } from 'node:http';
+import { get, type IncomingMessage } from 'node:http';
 import { createInterface } from 'node:readline';
 import { expect } from 'chai';
-import { openWebsocket } from '../applications/streams.ts';
+import { pause } from '../../harness/until.ts';
 import type { RunningService } from './running-service.ts';
-import type { ServicePage } from './routes.ts';
+import { syncPath } from './routes.ts';
 
-/** A device's copy of one user's messages. */
+/** A device's copy of one user's messages. It follows docs/sync-protocol.md without the library for devices. */
 export class Device {
   readonly messages = new Map<string, string>();
   /** The id of every row that has arrived, with repeats. */
   readonly arrivals: string[] = [];
-  cursor = '0';
-  resume = '0';
+  resume = '';
+  resetCount = 0;
   readonly #running: RunningService;
   readonly #user: string;
 
@@ -20,21 +20,14 @@ export class Device {
     this.#user = user;
   }
 
-  receive({ rows, cursor, resume }: ServicePage): void {
-    for (const { id, body } of rows) {
-      this.arrivals.push(id);
-      if (body === undefined) this.messages.delete(id);
-      else this.messages.set(id, body);
-    }
-    this.cursor = cursor;
-    this.resume = resume;
+  get cursor(): string {
+    return /^r(\d+)/.exec(this.resume)?.[1] ?? '0';
   }
 
   /** Makes one long poll, and returns its status. */
-  async poll(signal?: AbortSignal): Promise<number> {
-    const { routes } = this.#running;
-    const { status, text } = await this.#running.get(routes.poll(this.#user, this.resume), signal);
-    if (status === 200) this.receive(routes.parse(text));
+  async poll(signal?: AbortSignal, query = ''): Promise<number> {
+    const { status, text } = await this.#running.get(syncPath(this.#user, this.resume) + query, signal);
+    if (status === 200) this.#receive(text);
     return status;
   }
 
@@ -47,68 +40,71 @@ export class Device {
     }
   }
 
-  /** Opens a stream from the cursor. A browser's EventSource keeps its first URL, and sends `lastEventId`. */
-  connect({ lastEventId, ignoresPages }: { lastEventId?: string | undefined; ignoresPages?: boolean } = {}): Stream {
-    const { routes, service, url } = this.#running;
-    const address = `${url}${routes.stream(this.#user, lastEventId === undefined ? this.resume : '0')}`;
-    const stream = new Stream((text) => ignoresPages || this.receive(routes.parse(text)));
-    if (service.stream === 'websocket') stream.openWebsocket(address);
-    else stream.openHttp(address, { isEvents: service.stream === 'events', lastEventId });
-    return stream;
+  /** Opens a stream. A browser's EventSource keeps its first URL, and sends `lastEventId`. */
+  connect({ lastEventId }: { lastEventId?: string | undefined } = {}): Stream {
+    const path = syncPath(this.#user, lastEventId === undefined ? this.resume : 'stale');
+    return new Stream(`${this.#running.url}${path}`, lastEventId, (text) => this.#receive(text));
+  }
+
+  #receive(text: string): void {
+    const page = JSON.parse(text) as { rows: never[]; resume: string; reset: boolean };
+    expect(page).to.have.all.keys('rows', 'resume', 'more', 'reset');
+    if (page.reset) this.messages.clear();
+    for (const { id, body } of page.rows.map(this.#running.routes.rowOf)) {
+      this.arrivals.push(id);
+      if (body === undefined) this.messages.delete(id);
+      else this.messages.set(id, body);
+    }
+    this.resume = page.resume;
+    this.resetCount += Number(page.reset);
   }
 }
 
-/** Server-sent events, lines of JSON, or a websocket. */
+/** Server-sent events on one connection. */
 export class Stream {
-  /** A websocket that is accepted has 101. */
-  status: number | undefined;
-  cacheControl: string | undefined;
+  response: IncomingMessage | undefined;
   lastEventId: string | undefined;
-  /** When anything last arrived, be it a page, a comment or a ping. */
-  heardAtMs = 0;
-  /** The lines of an HTTP stream, or the reason for which a websocket was closed. */
+  /** The names of the events so far. */
+  readonly events: string[] = [];
+  /** The text without the pages. */
   text = '';
   hasEnded = false;
-  close: () => void = () => undefined;
-  readonly #onPage: (text: string) => void;
+  readonly close: () => void;
 
-  constructor(onPage: (text: string) => void) {
-    this.#onPage = onPage;
-  }
-
-  openWebsocket(url: string): void {
-    const socket = openWebsocket(url);
-    socket.on('open', () => (this.status = 101));
-    socket.on('unexpected-response', (_request, response) => (this.status = response.statusCode));
-    socket.on('ping', this.#hear).on('message', (bytes) => (this.#hear(), this.#onPage(String(bytes))));
-    socket.on('error', this.#end).on('close', this.#end);
-    socket.on('close', (_code, reason) => (this.text = String(reason)));
-    this.close = () => socket.terminate();
-  }
-
-  openHttp(url: string, { isEvents, lastEventId }: { isEvents: boolean; lastEventId: string | undefined }): void {
-    const headers = {
-      ...(isEvents && { accept: 'text/event-stream' }),
-      ...(lastEventId && { 'last-event-id': lastEventId }),
-    };
+  constructor(url: string, lastEventId: string | undefined, onPage: (text: string) => void) {
+    const headers = { accept: 'text/event-stream', ...(lastEventId && { 'last-event-id': lastEventId }) };
+    const end = (): void => void (this.hasEnded = true);
     const sent = get(url, { agent: false, headers }, (response) => {
-      [this.status, this.cacheControl] = [response.statusCode, response.headers['cache-control']];
-      let event = 'message';
-      const onEventLine = (line: string) => {
-        const [, field, value = ''] = /^(\w*): ?(.*)/.exec(line) ?? [];
-        if (line === '' || field === 'event') event = value || 'message';
-        if (field === 'id') this.lastEventId = value;
-        if (field === 'data' && event === 'message') this.#onPage(value);
+      this.response = response;
+      let fields: Record<string, string> = {};
+      const onLine = (line: string): void => {
+        const [, name = '', value = ''] = /^(\w*): ?(.*)/s.exec(line) ?? [];
+        if (name !== 'data' || 'event' in fields) this.text += `${line}\n`;
+        if (line !== '') return void (fields[name] = value);
+        const { event = 'message', id, data } = fields;
+        fields = {};
+        this.lastEventId = id ?? this.lastEventId;
+        if (data !== undefined) this.events.push(event);
+        if (data !== undefined && event === 'message') onPage(data);
       };
-      const lines = createInterface({ input: response }).on('line', this.#hear);
-      lines.on('line', (line) => (this.text += `${line}\n`));
-      if (response.statusCode === 200) lines.on('line', isEvents ? onEventLine : this.#onPage);
-      lines.on('error', this.#end).on('close', this.#end);
+      createInterface({ input: response }).on('line', onLine).on('error', end).on('close', end);
     });
-    sent.on('error', this.#end);
+    sent.on('error', end);
     this.close = () => sent.destroy();
   }
 
-  readonly #hear = (): void => void (this.heardAtMs = performance.now());
-  readonly #end = (): void => void (this.hasEnded = true);
+  get status(): number | undefined {
+    return this.response?.statusCode;
+  }
+}
+
+/** Reconnects like an EventSource until the signal is aborted. */
+export async function keepStreaming(device: Device, signal: AbortSignal): Promise<void> {
+  while (!signal.aborted) {
+    const stream = device.connect({ lastEventId: device.resume });
+    do await pause(100);
+    while (!stream.hasEnded && !signal.aborted);
+    stream.close();
+    expect(stream.status ?? 200, 'an EventSource gives up after another status').to.equal(200);
+  }
 }

@@ -8,12 +8,13 @@ import { transformSync } from 'esbuild';
 import { blocksOf } from '../../harness/blocks.ts';
 import { projectRoot } from '../../harness/project-root.ts';
 
-const ROUTE = /^\/inboxes\/([\w-]{1,64})\/messages(?:\/([\w-]+))?$/;
+const ROUTE = /^\/(?:sync|inboxes)\/([\w-]{1,64})(?:\/messages(?:\/([\w-]+))?)?$/;
 
 const blocks = blocksOf(readFileSync(join(projectRoot, 'docs/readers.md'), 'utf8'));
 const source = blocks.flatMap(({ language, text }) => (language === 'ts' ? text : [])).join('\n');
 const file = join(projectRoot, 'dist', `recipes-${process.pid}.mjs`);
-const { code } = transformSync(source.replace('127.0.0.1:7070', process.env['SEQSVR_ENDPOINTS']!), { loader: 'ts' });
+const own = source.replace('127.0.0.1:7070', process.env['SEQSVR_ENDPOINTS']!);
+const { code } = transformSync(own, { loader: 'ts' });
 writeFileSync(file, code);
 const recipes = await import(pathToFileURL(file).href).finally(() => rmSync(file));
 const [tables, timeout] = blocks.filter(({ language }) => language === 'sql').map(({ text }) => text);
@@ -22,15 +23,22 @@ const migration = await recipes.primary.connect();
 await migration.query(`${tables} ${timeout!.replace('app', 'CURRENT_USER')} SET statement_timeout = '8s'`);
 migration.release();
 
+const register = (name: string) =>
+  recipes.primary.query('INSERT INTO users (name) VALUES ($1) ON CONFLICT DO NOTHING', [name]);
+const sync = recipes.endpointFor(async ({ url }: IncomingMessage) => {
+  const [, name] = ROUTE.exec(url!.split('?')[0]!) ?? [];
+  return name && register(name).then(() => name);
+});
+
 async function handle(request: IncomingMessage, response: ServerResponse): Promise<unknown> {
+  if (request.url!.startsWith('/sync/')) return sync(request, response);
   const url = new URL(request.url!, 'http://service');
   const [, name, id] = ROUTE.exec(url.pathname) ?? [];
-  const answer = (status: number) => response.writeHead(status, { 'cache-control': 'no-store' }).end('{}');
+  const answer = (status: number) => response.writeHead(status).end('{}');
   if (name === undefined) return answer(404);
-  await recipes.primary.query('INSERT INTO users (name) VALUES ($1) ON CONFLICT DO NOTHING', [name]);
+  await register(name);
   const inbox = await recipes.inboxOf(name);
   if (inbox === undefined) return answer(403);
-  if (request.method === 'GET') return recipes.sync(inbox, url.searchParams.get('after'), response);
   const message = (request.method === 'DELETE' ? { body: null } : await json(request)) as {
     id?: string;
     body: unknown;
@@ -47,7 +55,7 @@ async function handle(request: IncomingMessage, response: ServerResponse): Promi
 }
 
 const server = createServer((request, response) => {
-  const unavailable = () => response.writeHead(503, { 'cache-control': 'no-store', 'retry-after': '1' }).end();
+  const unavailable = () => response.writeHead(503, { 'retry-after': '1' }).end();
   handle(request, response).catch(unavailable);
 });
 server.listen(Number(process.env['PORT']), '127.0.0.1');

@@ -7,31 +7,27 @@ export interface Call {
   readonly body?: string | object;
 }
 
-/** A page of any service. A deleted message has no body. */
-export interface ServicePage {
-  readonly cursor: string;
-  readonly resume: string;
-  readonly rows: readonly { readonly id: string; readonly body: string | undefined }[];
+/** The path of a long poll, which waits for 20 s, or of a stream. */
+export function syncPath(user: string, resume = ''): string {
+  return `/sync/${user}?resume=${resume}`;
 }
 
 /** How a service spells the requests of the common scenarios, and its tables. */
 export interface Routes {
   /** The arguments of the mark's `protect`. */
   readonly mark: { readonly feed: string; readonly table: string; readonly counter: string };
-  /** The status for a cursor above its counter. */
-  readonly aheadStatus: number;
   newUser(): string;
   /** Another spelling of the same user. */
   respell(user: string): string;
   send(user: string, id: string, body: string): Call;
   edit(user: string, id: string, body: string): Call;
   delete(user: string, id: string): Call;
-  /** The path of a long poll that waits for 20 s. */
-  poll(user: string, cursor: string): string;
-  stream(user: string, cursor: string): string;
-  parse(text: string): ServicePage;
+  /** A deleted message has no body. */
+  readonly rowOf: (row: never) => { readonly id: string; readonly body: string | undefined };
   /** Selects `id` and `body` of a user's messages that are not deleted. */
   readonly select: string;
+  /** What a tombstone's row has. */
+  readonly isTombstone: string;
   /** Takes a user's access away. */
   readonly block: string;
   /** The table that the access check of every request reads. */
@@ -45,22 +41,15 @@ const BY_NUMBER = { newUser: () => String(1 + randomInt(2 ** 31)), respell: (use
 export const INBOX_ROUTES: Routes = {
   ...BY_NAME,
   mark: { feed: 'inboxes', table: 'messages', counter: 'inbox' },
-  aheadStatus: 409,
   send: (user, id, body) => ({ method: 'POST', path: `/inboxes/${user}/messages`, body: { id, body } }),
   edit: (user, id, body) => ({ method: 'PATCH', path: `/inboxes/${user}/messages/${id}`, body: { body } }),
   delete: (user, id) => ({ method: 'DELETE', path: `/inboxes/${user}/messages/${id}` }),
-  poll: (user, cursor) => `/inboxes/${user}/messages?after=${cursor}&wait=20`,
-  stream: (user, cursor) => `/inboxes/${user}/stream?after=${cursor}`,
-  parse(text) {
-    const page = JSON.parse(text) as {
-      upTo: string;
-      resume: string;
-      messages: { id: string; body: string; deleted: boolean }[];
-    };
-    const rows = page.messages.map(({ id, body, deleted }) => ({ id, body: deleted ? undefined : body }));
-    return { cursor: page.upTo, resume: page.resume, rows };
-  },
+  rowOf: ({ id, body, deleted }: { id: string; body: string; deleted: boolean }) => ({
+    id,
+    body: deleted ? undefined : body,
+  }),
   select: 'SELECT id, body FROM messages WHERE inbox = ? AND NOT is_deleted',
+  isTombstone: 'is_deleted',
   block: 'UPDATE users SET is_active = false WHERE name = ?',
   usersTable: 'users',
 };
@@ -74,38 +63,24 @@ export const DJANGO_ROUTES: Routes = {
 /** The recipes of docs/readers.md, behind manual-server.ts. */
 export const MANUAL_ROUTES: Routes = {
   ...INBOX_ROUTES,
-  aheadStatus: 410,
-  parse(text) {
-    const { cursor, resume, rows } = JSON.parse(text) as {
-      cursor: string;
-      resume: string;
-      rows: { id: string; body: string | null }[];
-    };
-    return { cursor, resume, rows: rows.map(({ id, body }) => ({ id, body: body ?? undefined })) };
-  },
+  rowOf: ({ id, body }: { id: string; body: string | null }) => ({ id, body: body ?? undefined }),
   select: 'SELECT id, body FROM messages WHERE inbox = ? AND body IS NOT NULL',
+  isTombstone: 'body IS NULL',
 };
 
 /** examples/inbox-sync */
 export const INBOX_SYNC_ROUTES: Routes = {
   ...BY_NUMBER,
   mark: { feed: 'inbox_entries', table: 'inbox_entries', counter: 'uid' },
-  aheadStatus: 410,
   send: (user, id, body) => ({ method: 'PUT', path: `/inboxes/${user}/messages/${id}`, body }),
   edit: (user, id, body) => ({ method: 'PATCH', path: `/inboxes/${user}/messages/${id}`, body }),
   delete: (user, id) => ({ method: 'DELETE', path: `/inboxes/${user}/messages/${id}` }),
-  poll: (user, cursor) => `/inboxes/${user}/messages?after=${cursor}`,
-  stream: (user, cursor) => `/inboxes/${user}/events?after=${cursor}`,
-  parse(text) {
-    const page = JSON.parse(text) as {
-      cursor: string;
-      resume: string;
-      messages: { id: string; text: string; type: string }[];
-    };
-    const rows = page.messages.map((it) => ({ id: it.id, body: it.type === 'tombstone' ? undefined : it.text }));
-    return { cursor: page.cursor, resume: page.resume, rows };
-  },
+  rowOf: ({ id, text, type }: { id: string; text: string; type: string }) => ({
+    id,
+    body: type === 'tombstone' ? undefined : text,
+  }),
   select: "SELECT id, COALESCE(edited_text, text) AS body FROM inbox_entries WHERE uid = ? AND type = 'text'",
+  isTombstone: "type = 'tombstone'",
   block: 'UPDATE inbox_users SET is_active = false WHERE uid = ?',
   usersTable: 'inbox_users',
 };
@@ -118,25 +93,15 @@ function toSelf(method: string, user: string, message: object): Call {
 export const CHAT_ROUTES: Routes = {
   ...BY_NUMBER,
   mark: { feed: 'inboxes', table: 'messages', counter: 'user_id' },
-  aheadStatus: 410,
   send: (user, id, text) => toSelf('POST', user, { id, text }),
   edit: (user, id, text) => toSelf('PATCH', user, { id, text }),
   delete: (user, id) => toSelf('PATCH', user, { id, deleted: true }),
-  poll: (user, cursor) => `/users/${user}/sync?cursor=${cursor}`,
-  stream: (user, cursor) => `/users/${user}/messages?cursor=${cursor}`,
-  parse(text) {
-    const page = JSON.parse(text) as {
-      cursor: string;
-      resume: string;
-      messages: { id: string; text: string; deleted?: boolean }[];
-    };
-    return {
-      cursor: page.cursor,
-      resume: page.resume,
-      rows: page.messages.map((it) => ({ id: it.id, body: it.deleted ? undefined : it.text })),
-    };
-  },
+  rowOf: ({ id, text, deleted }: { id: string; text: string; deleted?: boolean }) => ({
+    id,
+    body: deleted ? undefined : text,
+  }),
   select: 'SELECT id, body FROM messages WHERE user_id = ? AND NOT is_deleted',
+  isTombstone: 'is_deleted',
   block: 'UPDATE users SET is_active = false WHERE id = ?',
   usersTable: 'users',
 };

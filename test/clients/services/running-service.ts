@@ -14,7 +14,7 @@ import type { Env } from '../../harness/processes/run.ts';
 import type { SqlServer } from '../../harness/processes/sql-server.ts';
 import { until } from '../../harness/until.ts';
 import { HERE, type Service } from '../languages/language.ts';
-import type { Call, Routes } from './routes.ts';
+import { type Call, type Routes, syncPath } from './routes.ts';
 
 const START_LIMIT_MS = 180_000;
 const ANSWER_LIMIT_MS = 60_000;
@@ -42,6 +42,7 @@ export class RunningService {
   #counted = { text: '', count: 0 };
   #relay: Server | undefined;
   #process: GuardedProcess | undefined;
+  #launch: ((others: Env) => Promise<void>) | undefined;
   readonly #pooler: PgBouncer | undefined;
 
   private constructor(service: Service, database: Database, pooler: PgBouncer | undefined) {
@@ -78,17 +79,27 @@ export class RunningService {
       }),
     };
     const [program, ...args] = await this.service.launch(env);
-    this.#process = new GuardedProcess({ program, args, env, logFile, signal: 'TERM' });
     this.url = `http://127.0.0.1:${port}`;
-    await until(`${this.service.name} answers`, START_LIMIT_MS, () => this.get(this.routes.poll('1', 'x'))).catch(
-      (error: unknown) => expect.fail(`${messageOf(error)}\n${this.log}`),
-    );
+    this.#launch = async (others) => {
+      this.#process = new GuardedProcess({ program, args, env: { ...env, ...others }, logFile, signal: 'TERM' });
+      await until(`${this.service.name} answers`, START_LIMIT_MS, () => this.get(`${syncPath('1')}&wait=x`)).catch(
+        (error: unknown) => expect.fail(`${messageOf(error)}\n${this.log}`),
+      );
+    };
+    await this.#launch({});
     if (!hasMark) return;
     await this.database.install();
     await this.database.protect(this.routes.mark);
   }
 
-  /** Each call has a connection of its own. Every answer must forbid caching. */
+  /** Kills the service with all its workers, and starts it again with further variables. */
+  async crash(others: Env = {}): Promise<void> {
+    process.kill(-this.#process!.pid, 'SIGKILL');
+    await this.stop();
+    await this.#launch?.(others);
+  }
+
+  /** Each call has a connection of its own. Every answer of the endpoint must forbid caching. */
   async call({ method, path, body }: Call, signal = AbortSignal.timeout(ANSWER_LIMIT_MS)): Promise<Answer> {
     const headers = typeof body === 'object' ? { 'content-type': 'application/json' } : {};
     const sent = request(`${this.url}${path}`, { method, headers, signal, agent: false });
@@ -96,7 +107,9 @@ export class RunningService {
       IncomingMessage,
     ];
     const answer = { status: response.statusCode!, headers: response.headers, text: await readText(response) };
-    expect(answer.headers['cache-control'] ?? '', `${method} ${path}: ${answer.status}`).to.include('no-store');
+    // A framework refuses a long URL, a NUL or another method itself.
+    if (method === 'GET' && path.startsWith('/sync/') && path.length < 4_000 && !path.includes('%00'))
+      expect(answer.headers['cache-control'] ?? '', `${method} ${path}: ${answer.status}`).to.include('no-store');
     return answer;
   }
 

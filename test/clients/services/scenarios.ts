@@ -1,20 +1,19 @@
 import { setMaxListeners } from 'node:events';
 import { expect } from 'chai';
-import type { Browser } from 'playwright-core';
-import { positionOf } from '../../../src/client/client.ts';
 import { times } from '../../harness/feed/scene.ts';
+import { purge } from '../../harness/processes/mark-database.ts';
 import { scaled } from '../../harness/slowdown.ts';
 import { pause, until } from '../../harness/until.ts';
 import { violation } from '../../harness/violation.ts';
-import { Device } from './device.ts';
-import type { Call } from './routes.ts';
+import { Device, keepStreaming } from './device.ts';
+import { type Call, syncPath } from './routes.ts';
 import type { RunningService } from './running-service.ts';
 
 /** Below the 20 s of a long poll, and the 12 s that a wrong counter or an open reservation would cost. */
 const PROMPT_MS = scaled(6_000, { atMostMs: 10_000 });
 const HEARTBEAT_LIMIT_MS = 25_000;
 /** Some frameworks notice a closed connection only at the second heartbeat, and a port's watches linger. */
-const GONE_LIMIT_MS = 40_000;
+const GONE_LIMIT_MS = 75_000;
 const QUERY_LIMIT_MS = 15_000;
 const CATCH_UP_LIMIT_MS = scaled(60_000);
 const CHANNEL_DEVICE_COUNT = 200;
@@ -29,6 +28,8 @@ const RECOVERY_LIMIT_MS = scaled(30_000, { timerMs: 29_000 });
 /** More than the connections of any service. */
 const CROWD_DEVICE_COUNT = 60;
 const POLLS_AFTER_RECOVERY = 6;
+/** Together these are far more than the buffers of a connection hold. */
+const UNREAD = { count: 2_000, bytes: 15_000 };
 
 export interface Stage {
   readonly running: RunningService;
@@ -38,7 +39,6 @@ export interface Stage {
   readonly watchCount: () => Promise<number>;
   /** Kills seqsvr with SIGKILL, and starts it again. */
   readonly crashSeqsvr: () => Promise<void>;
-  readonly openBrowser: () => Promise<Browser>;
 }
 
 type Scenarios = Readonly<Record<string, (stage: Stage) => Promise<void>>>;
@@ -46,26 +46,26 @@ type Scenarios = Readonly<Record<string, (stage: Stage) => Promise<void>>>;
 const READING: Scenarios = {
   async 'delivers each message to a waiting long poll'({ running, user }) {
     const device = new Device(running, user);
+    await device.poll(AbortSignal.timeout(PROMPT_MS));
     for (let count = 0; count < 10; count++) {
       const poll = device.poll(AbortSignal.timeout(PROMPT_MS));
       await pause(200);
       await running.succeed(running.routes.send(user, `m${count}`, 'hello é😀'));
       expect([await poll, device.messages.size]).to.deep.equal([200, count + 1]);
       // A slow first send arrives as an early row. The poll that passes it would not wait for the next message.
-      if (device.resume !== `r${positionOf(device.resume)}`) await device.poll();
+      if (device.resume.includes('.')) await device.poll();
     }
     await expectEqual(running, user, [device]);
+    expect(device.resetCount).to.equal(1);
   },
 
   async 'sends the new text when a device edits and then syncs'({ running, user }) {
-    const { routes, service } = running;
+    const { routes } = running;
     const device = new Device(running, user);
     for (let count = 0; count < 10; count++) {
       await running.succeed(routes.send(user, `m${count}`, 'draft'));
-      const edit = routes.edit(user, `m${count}`, 'final');
-      if (service.editAnswersWithPage)
-        device.receive(routes.parse(await running.succeed({ ...edit, path: `${edit.path}?after=${device.resume}` })));
-      else await running.succeed(edit).then(() => device.poll());
+      await running.succeed(routes.edit(user, `m${count}`, 'final'));
+      await device.poll();
       expect(device.messages.get(`m${count}`), violation('a device keeps an old text')).to.equal('final');
     }
   },
@@ -104,7 +104,7 @@ const READING: Scenarios = {
   },
 
   async 'takes the id from its access check, so another spelling reads the same counter'({ running, user }) {
-    const { routes, service } = running;
+    const { routes } = running;
     await running.succeed(routes.send(user, 'first', 'hello'));
     const [device, other] = [new Device(running, user), new Device(running, routes.respell(user))];
     await Promise.all([device, other].map((it) => it.poll(AbortSignal.timeout(PROMPT_MS))));
@@ -113,19 +113,18 @@ const READING: Scenarios = {
     expect([other.cursor, other.messages.size]).to.deep.equal([device.cursor, 2]);
     await running.database.admin.query(routes.block, user);
     expect(await other.poll()).to.equal(403);
-    if (service.stream === undefined) return;
     const stream = other.connect();
     expect(await until('the stream is refused', PROMPT_MS, () => stream.status)).to.equal(403);
     stream.close();
   },
 
   async 'sends nothing to a device that lost its access while it waited'({ running, user }) {
-    const { routes, service, database } = running;
+    const { routes, database } = running;
     const { table } = routes.mark;
     await running.succeed(routes.send(user, 'first', 'hello'));
     const [polling, streaming] = [new Device(running, user), new Device(running, user)];
     await Promise.all([polling, streaming].map((device) => device.poll()));
-    const [poll, stream] = [polling.poll(), service.stream && streaming.connect()];
+    const [poll, stream] = [polling.poll(), streaming.connect()];
     await untilQuiet(running);
     // The send passes its own access check, and then waits for the table until the access has ended.
     const [sent] = await whileLocked(running, table, async () => {
@@ -135,20 +134,29 @@ const READING: Scenarios = {
       return [sending];
     });
     await sent;
-    expect(await poll).to.equal(403);
-    if (stream) await until('the stream ends', PROMPT_MS, () => stream.hasEnded || undefined).finally(stream.close);
-    expect([...polling.arrivals, ...streaming.arrivals]).to.deep.equal(['first', 'first']);
+    // A token may expire during a wait, so only the next request is refused for good.
+    expect([await poll, await polling.poll()]).to.deep.equal([503, 403]);
+    await until('the stream ends', PROMPT_MS, () => stream.hasEnded || undefined).finally(stream.close);
+    for (const { arrivals } of [polling, streaming]) expect([...new Set(arrivals)]).to.deep.equal(['first']);
   },
 
   async "answers a device's mistakes with 4xx"({ running, user }) {
     const { routes } = running;
     await running.succeed(routes.send(user, 'first', 'hello'));
-    const statusOf = async (cursor: string) => (await running.get(routes.poll(user, cursor))).status;
-    for (const cursor of ['abc', 'r1.', '-1', '1.5', String(2n ** 63n)])
-      expect(await statusOf(cursor), cursor).to.be.oneOf([400, 422]);
-    expect(await statusOf(String(2n ** 62n))).to.equal(routes.aheadStatus);
+    for (const query of ['wait=61', 'wait=-1', 'wait=1.5', 'wait=', 'wait=soon', 'start=', 'start=past']) {
+      const { status, text } = await running.get(`/sync/${user}?${query}`);
+      expect([status, JSON.parse(text).error.split(' ')[0]], query).to.deep.equal([400, query.split('=')[0]]);
+    }
+    // Node cannot parse gunicorn's own refusal of a long URL.
+    const long = await running.get(syncPath(user, 'r'.repeat(8_193))).then(
+      ({ status }) => status,
+      (error) => error.code,
+    );
+    expect(long).to.be.oneOf([400, 414, 'HPE_INVALID_HEADER_TOKEN']);
+    const { status, headers } = await running.call({ method: 'POST', path: syncPath(user) });
+    expect([status, headers.allow?.includes('GET')]).to.deep.equal([405, true]);
     for (const name of ['9'.repeat(600), '%00'])
-      expect((await running.get(routes.poll(name, '0'))).status, name.slice(0, 9)).to.be.within(400, 499);
+      expect((await running.get(syncPath(name))).status, name.slice(0, 9)).to.be.within(400, 499);
     for (const call of [routes.edit(user, 'unknown', 'text'), routes.delete(user, 'unknown')])
       expect((await running.call(call)).status, call.method).to.equal(404);
   },
@@ -164,7 +172,8 @@ const READING: Scenarios = {
         : `CREATE OR REPLACE PROCEDURE seqsvr_mark_try_raise_${feed}(batch longtext) SELECT 'wrong' AS marks`,
     );
     try {
-      expect(await new Device(running, user).poll()).to.equal(500);
+      const { status, text } = await running.get(syncPath(user));
+      expect([status, text]).to.deep.equal([500, '{"error":"the sync failed, so try again"}']);
     } finally {
       if (!database.isPostgres) await database.admin.query(`DROP PROCEDURE seqsvr_mark_try_raise_${feed}`);
       await database.protect(routes.mark);
@@ -181,7 +190,7 @@ const READING: Scenarios = {
       : "SELECT id FROM information_schema.processlist WHERE db = DATABASE() AND state LIKE '%lock%'";
     const isBlocked = async () => (await database.admin.query(blocked)).length > 0;
     await whileLocked(running, routes.mark.table, async () => {
-      const poll = running.get(routes.poll(user, '0'));
+      const poll = running.get(syncPath(user));
       await until('the read waits for the lock', PROMPT_MS, async () => (await isBlocked()) || undefined);
       await until('the read ends in the database', QUERY_LIMIT_MS, async () => !(await isBlocked()) || undefined);
       const { status, headers } = await poll;
@@ -190,20 +199,44 @@ const READING: Scenarios = {
     expect([await device.poll(), device.messages.size]).to.deep.equal([200, 1]);
   },
 
-  async 'lets no browser keep the answer to a cursor above its counter'({ running, user, openBrowser }) {
+  async "resets a device whose resume is damaged, above the counter or another user's"({ running, user }) {
     const { routes } = running;
+    const [own, stranger] = [new Device(running, user), routes.newUser()];
+    const other = new Device(running, stranger);
+    for (const each of [user, stranger]) await running.succeed(routes.send(each, `for-${each}`, 'hello'));
+    await Promise.all([own.poll(), other.poll()]);
+    const [ahead, cut] = [own.resume.replace(/\d+/, String(2n ** 62n)), own.resume.slice(1)];
+    for (const resume of ['abc', '1', 'r1~v', '%ff', ahead, cut, own.resume.replace('~', '.~'), other.resume]) {
+      const device = Object.assign(new Device(running, user), { resume });
+      device.messages.set('stale', 'hello');
+      expect(await device.poll(AbortSignal.timeout(PROMPT_MS)), resume).to.equal(200);
+      await expectEqual(running, user, [device]);
+    }
+  },
+
+  async 'starts a device at the present'({ running, user }) {
+    const { routes } = running;
+    await running.succeed(routes.send(user, 'old', 'hello'));
     const device = new Device(running, user);
-    await running.succeed(routes.send(user, 'first', 'hello'));
-    await device.poll();
-    const ahead = routes.poll(user, String(BigInt(device.cursor) + 1n));
-    await using context = await (await openBrowser()).newContext();
-    const tab = await context.newPage();
-    // Any answer with a body gives the tab the service's origin.
-    await tab.goto(`${running.url}${routes.poll(user, '0')}`);
-    const status = () => tab.evaluate(async (path) => (await fetch(path)).status, ahead);
-    expect(await status()).to.equal(routes.aheadStatus);
-    for (const id of ['second', 'third']) await running.succeed(routes.send(user, id, 'hello'));
-    expect(await status()).to.equal(200);
+    await device.poll(undefined, '&start=present');
+    expect([device.resetCount, device.arrivals]).to.deep.equal([1, []]);
+    await running.succeed(routes.send(user, 'new', 'hello'));
+    await device.poll(undefined, '&start=present');
+    expect([device.resetCount, device.arrivals.at(-1)]).to.deep.equal([1, 'new']);
+  },
+
+  async 'resets a device that was offline during a purge, and no other'({ running, user }) {
+    const { routes } = running;
+    const [offline, online] = [new Device(running, user), new Device(running, user)];
+    for (const id of ['kept', 'purged']) await running.succeed(routes.send(user, id, 'hello'));
+    await Promise.all([offline.poll(), online.poll()]);
+    await running.succeed(routes.delete(user, 'purged'));
+    await online.poll();
+    await purge(running.database.admin, routes.isTombstone, { ...routes.mark, inbox: user });
+    await running.succeed(routes.send(user, 'later', 'hello'));
+    await Promise.all([offline.poll(), online.poll()]);
+    await expectEqual(running, user, [offline, online]);
+    expect([offline.resetCount, online.resetCount]).to.deep.equal([2, 1]);
   },
 };
 
@@ -226,40 +259,81 @@ const STREAMING: Scenarios = {
       await until(`${id} arrives`, PROMPT_MS, () => device.cursor !== before || undefined);
       await pause(100);
       stream.close();
-      if (running.service.stream !== 'websocket') expect(stream.cacheControl).to.include('no-store');
-      if (running.service.stream === 'events') expect(stream.lastEventId).to.equal(device.resume);
+      expect(stream.response?.headers).to.include({
+        'cache-control': 'no-store, no-transform',
+        'x-accel-buffering': 'no',
+      });
+      expect(stream.lastEventId).to.equal(device.resume);
       if (id === 'second') lastEventId = stream.lastEventId;
     }
     expect(device.arrivals).to.deep.equal(['first', 'second', 'third']);
   },
 
-  async 'tells a stream that its cursor is above the counter, also if the check is slow'(stage) {
-    const { running, user, crashSeqsvr } = stage;
+  async 'resets a stream whose cursor is above the counter, also if the check is slow'({ running, user, crashSeqsvr }) {
     await running.succeed(running.routes.send(user, 'first', 'hello'));
     const device = new Device(running, user);
-    device.resume = String(2n ** 62n);
-    // During an outage, a service sends its headers before it knows of the mistake.
+    await device.poll();
     for (const outage of [undefined, crashSeqsvr]) {
-      const restart = outage?.();
-      const stream = device.connect({ ignoresPages: true });
-      const isTold = () =>
-        stream.status === running.routes.aheadStatus ||
-        /^event: ?(error|reset)|"error":|OUT_OF_RANGE/m.test(stream.text);
+      const [restart, done, resetCount] = [outage?.(), new AbortController(), device.resetCount];
+      device.resume = device.resume.replace(/\d+/, String(2n ** 62n));
+      const streaming = keepStreaming(device, done.signal);
       await restart;
-      await until('the device is told', CATCH_UP_LIMIT_MS, () => isTold() || undefined).finally(stream.close);
+      await until('the device is reset', CATCH_UP_LIMIT_MS, () => device.resetCount > resetCount || undefined).finally(
+        () => done.abort(),
+      );
+      await streaming;
     }
+  },
+
+  async 'reports a failure to a stream with status 200, so that an EventSource comes back'({ running, user }) {
+    const stream = await whileLocked(running, running.routes.usersTable, async () => {
+      const opened = new Device(running, user).connect();
+      await until('the stream ends', QUERY_LIMIT_MS, () => opened.hasEnded || undefined);
+      return opened;
+    });
+    expect([stream.status, stream.text]).to.deep.equal([
+      200,
+      'retry: 1000\n\nevent: failure\ndata: {"status":503}\n\n',
+    ]);
+  },
+
+  async 'stops reading for a stream that is not read, and loses nothing'({ running, user }) {
+    const { routes } = running;
+    const [device, done] = [new Device(running, user), new AbortController()];
+    const stream = device.connect();
+    await until('the first page arrives', PROMPT_MS, () => device.resetCount || undefined);
+    stream.response!.socket.pause().unpipe();
+    stream.response!.pause();
+    const unsent = times(UNREAD.count, (at) => routes.send(user, `m${at}`, 'x'.repeat(UNREAD.bytes))).values();
+    await Promise.all(
+      times(4, async () => {
+        for (const call of unsent) await running.succeed(call);
+      }),
+    );
+    await untilQuiet(running);
+    const reads = running.countAnswersWith('the last one');
+    await running.succeed(routes.send(user, 'last', 'the last one'));
+    await untilQuiet(running);
+    expect(reads.count, 'reads for the stalled stream').to.equal(0);
+    stream.close();
+    const streaming = keepStreaming(device, done.signal);
+    await until(
+      'the device catches up',
+      CATCH_UP_LIMIT_MS,
+      () => device.messages.size > UNREAD.count || undefined,
+    ).finally(() => done.abort());
+    await streaming;
+    await expectEqual(running, user, [device]);
   },
 
   async 'sends heartbeats on a quiet stream, and ends it when its device has gone'({ running, watchCount }) {
     await until('earlier devices have gone', GONE_LIMIT_MS, async () => (await watchCount()) === 0 || undefined);
     const streams = times(50, () => new Device(running, running.routes.newUser()).connect());
     await until('all streams follow', PROMPT_MS, async () => (await watchCount()) === streams.length || undefined);
-    await pause(1_000);
-    const sinceMs = performance.now();
     await until(
       'heartbeats',
       HEARTBEAT_LIMIT_MS,
-      () => streams.every(({ heardAtMs }) => heardAtMs > sinceMs) || undefined,
+      () => streams.every(({ events }) => events.includes('ping')) || undefined,
     );
     expect(streams.filter(({ hasEnded }) => hasEnded)).to.have.length(0);
     for (const stream of streams) stream.close();
@@ -273,11 +347,40 @@ const FAILOVERS: Scenarios = {
 };
 
 const ENDING: Scenarios = {
+  async 'continues its devices after its own crash, and resets them once the database has lost commits'({
+    running,
+    user,
+  }) {
+    const { routes } = running;
+    const [polling, streaming, done] = [new Device(running, user), new Device(running, user), new AbortController()];
+    const stream = keepStreaming(streaming, done.signal);
+    const catchUp = async (id: string) => {
+      await running.succeed(routes.send(user, id, 'hello'));
+      await polling.poll();
+      await until(`${id} arrives`, PROMPT_MS, () => streaming.messages.has(id) || undefined);
+      await expectEqual(running, user, [polling, streaming]);
+      return [polling.resetCount, streaming.resetCount];
+    };
+    try {
+      await catchUp('kept');
+      await running.crash();
+      expect(await catchUp('lost')).to.deep.equal([1, 1]);
+      await loseLastRow(running, user);
+      await running.crash({ DATABASE_VERSION: 'restored' });
+      expect(await catchUp('new')).to.deep.equal([2, 2]);
+      expect([...polling.messages.keys()]).to.deep.equal(['kept', 'new']);
+    } finally {
+      done.abort();
+    }
+    await stream;
+  },
+
   async 'keeps devices equal to the table through edits, deletes and a kill of seqsvr'({ running, user, crashSeqsvr }) {
-    const { routes, service } = running;
+    const { routes } = running;
     const [devices, stop] = [times(4, () => new Device(running, user)), new AbortController()];
-    const streams = service.stream === undefined ? [] : devices.slice(2).map((device) => device.connect());
-    const polls = devices.slice(0, devices.length - streams.length).map((device) => device.pollUntil(stop.signal));
+    const polls = devices.map((device, at) =>
+      at < 2 ? device.pollUntil(stop.signal) : keepStreaming(device, stop.signal),
+    );
     const repeat = (call: Call) =>
       until('a change is stored', CATCH_UP_LIMIT_MS, async () => (await running.call(call)).status < 300 || undefined);
     let isCrashOver = false;
@@ -309,25 +412,24 @@ const ENDING: Scenarios = {
       await expectEqual(running, user, devices);
     } finally {
       stop.abort();
-      for (const stream of streams) stream.close();
     }
     await Promise.all(polls);
   },
 
   /** This comes last, because it stops the service. */
   async 'holds no connection for 1,000 waiting devices, and stops within 3 s'({ running, user, watchCount }) {
-    const { routes, service, database } = running;
+    const { routes, database } = running;
     const users = times(WAITING_DEVICE_COUNT, () => routes.newUser());
-    const streamCount = service.stream === undefined ? 0 : WAITING_DEVICE_COUNT / 2;
+    const streamCount = WAITING_DEVICE_COUNT / 2;
     await until('earlier devices have gone', GONE_LIMIT_MS, async () => (await watchCount()) === 0 || undefined);
     const signal = AbortSignal.timeout(CATCH_UP_LIMIT_MS);
     setMaxListeners(0, signal);
     const poll = async (name: string) => {
-      for (let cursor = '0'; ;) {
-        const answer = await running.get(routes.poll(name, cursor), signal).catch((error: Error) => error);
+      for (let resume = ''; ;) {
+        const answer = await running.get(syncPath(name, resume), signal).catch((error: Error) => error);
         if (answer instanceof Error) return answer.message;
         if (answer.status !== 200) return `${answer.status} ${Number(answer.headers['retry-after']) > 0}`;
-        cursor = routes.parse(answer.text).resume;
+        ({ resume } = JSON.parse(answer.text));
       }
     };
     const [streams, polls] = [[], []] as [ReturnType<Device['connect']>[], Promise<string>[]];
@@ -369,10 +471,10 @@ const ENDING: Scenarios = {
   },
 };
 
-/** The rules of docs/endpoints.md, in the order in which they must run. */
-export function scenariosFor({ hasStream, isPooled }: Readonly<Record<'hasStream' | 'isPooled', boolean>>): Scenarios {
+/** The rules of docs/sync-protocol.md, in the order in which they must run. */
+export function scenariosFor({ isPooled }: { readonly isPooled: boolean }): Scenarios {
   if (isPooled) return Object.fromEntries(POOLED_TITLES.map((title) => [title, READING[title]!]));
-  return { ...READING, ...(hasStream && STREAMING), ...FAILOVERS, ...ENDING };
+  return { ...READING, ...STREAMING, ...FAILOVERS, ...ENDING };
 }
 
 /** A crowd opens all connections of the pools. If the service is busy, they vanish while its queries wait. */
@@ -409,6 +511,14 @@ async function failOver({ running, user }: Stage, { isBusy }: { readonly isBusy:
   console.log(`        all devices had a page after ${recoveredMs} ms`);
   expect(recoveredMs).to.be.below(RECOVERY_LIMIT_MS);
   await running.succeed(routes.send(user, 'second', 'hello'));
+}
+
+/** Plays a restore from a backup, which leaves no trace of the row in the mark. */
+async function loseLastRow({ database, routes: { mark } }: RunningService, user: string): Promise<void> {
+  const session = database.connect();
+  await session.query(`SET ${database.isPostgres ? 'seqsvr_mark.' : '@seqsvr_mark_'}allow = 'relocate'`);
+  const [last] = await session.query(`SELECT MAX(seq) AS seq FROM ${mark.table} WHERE ${mark.counter} = ?`, user);
+  await session.query(`DELETE FROM ${mark.table} WHERE ${mark.counter} = ? AND seq = ?`, user, String(last!['seq']));
 }
 
 async function whileLocked<Result>(

@@ -29,7 +29,7 @@ export async function importRecipes({ endpoint, databaseUrl }: Record<'endpoint'
   mkdirSync(RECIPES);
   for (const { language, text } of BLOCKS)
     if (language === 'ts') writeFileSync(join(RECIPES, /^\/\/ (\w+\.ts)\n/.exec(text)![1]!), text);
-  const database = blocksIn('readers.md').find(({ text }) => text.includes('async function begin('))!.text;
+  const database = blocksIn('readers.md').find(({ text }) => text.includes('function openPool('))!.text;
   writeFileSync(join(RECIPES, 'db.ts'), database.replace('127.0.0.1:7070', endpoint));
   linkClient(RECIPES);
   writeFileSync(join(RECIPES, 'tsconfig.json'), JSON.stringify({ compilerOptions: COMPILER_OPTIONS }));

@@ -137,9 +137,9 @@ export async function readMarks(db: SqlPool, batch: string, { feed = 'inboxes' }
 export function purge(
   db: Sql & Pick<SqlPool, 'product'>,
   condition: string,
-  { inbox = 'ada', table = 'messages' } = {},
+  { feed = 'inboxes', inbox = 'ada', table = 'messages' } = {},
 ): Promise<unknown> {
-  const call = `CALL seqsvr_mark${db.product === 'PostgreSQL' ? '.' : '_'}purge('inboxes', ?, ?, ?)`;
+  const call = `CALL seqsvr_mark${db.product === 'PostgreSQL' ? '.' : '_'}purge('${feed}', ?, ?, ?)`;
   return db.query(call, table, inbox, condition);
 }
 

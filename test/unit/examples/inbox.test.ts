@@ -1,21 +1,24 @@
+import { once } from 'node:events';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
 import { expect } from 'chai';
 import { SeqClient } from 'seqsvr/client';
 import { MemorySeqServer } from 'seqsvr/testing';
 import { findProblems } from '../../../examples/inbox-sync/check.ts';
-import { Device, parsePage, toJson } from '../../../examples/inbox-sync/device.ts';
+import { Device, type Received } from '../../../examples/inbox-sync/device.ts';
 import { inboxesOf } from '../../../examples/inbox-sync/inbox.ts';
 import type { Message, Database } from '../../../examples/inbox-sync/database.ts';
 import { violation } from '../../harness/violation.ts';
 import '../../harness/built-package.ts';
 
-const message = (id: string, seq: bigint): Message => ({ id, type: 'text', seq, place: seq, text: id });
+const message = (id: string, seq: bigint): Received => ({ id, type: 'text', seq: `${seq}`, place: `${seq}`, text: id });
 
 describe('a device of examples/inbox-sync', () => {
   const [a, b] = [message('a', 1n), message('b', 2_000n)];
-  const receipt: Message = { ...message('r', 2_001n), type: 'receipt', text: 'a' };
-  const holding = (...messages: Message[]): Device => {
+  const receipt: Received = { ...message('r', 2_001n), type: 'receipt', text: 'a' };
+  const holding = (...rows: Received[]): Device => {
     const device = new Device('phone');
-    device.receive({ messages, cursor: 9n, resume: 'r9.1-1' });
+    device.copy.apply({ rows, resume: 'r9.1-1', reset: true, after: undefined });
     return device;
   };
 
@@ -24,7 +27,7 @@ describe('a device of examples/inbox-sync', () => {
   });
 
   it('stores a resent message once, at its original position', () => {
-    const resent = { ...a, seq: 3_000n };
+    const resent = { ...a, seq: '3000' };
     expect([holding(a, b, resent).messages, holding(b, resent).messages]).to.deep.equal([
       [resent, b],
       [resent, b],
@@ -38,10 +41,9 @@ describe('a device of examples/inbox-sync', () => {
 
   it('restores its messages, receipts and cursor from JSON, without rounding', () => {
     const large = message('c', 2n ** 63n - 1n);
-    const device = new Device('tab');
-    device.receive(parsePage(toJson(holding(a, large, receipt).state)));
+    const device = new Device('tab', JSON.parse(JSON.stringify(holding(a, large, receipt).copy)));
     expect([device.messages, device.unread, device.cursor]).to.deep.equal([[a, large], [large], 9n]);
-    expect(device.resume).to.equal('r9.1-1');
+    expect(device.copy.resume).to.equal('r9.1-1');
   });
 
   it('counts the messages without a receipt as unread, whichever arrives first', () => {
@@ -49,12 +51,12 @@ describe('a device of examples/inbox-sync', () => {
   });
 
   it('fails the check for a missing, changed, misplaced or wrongly counted message', () => {
-    const sent = [a, b].map((each) => ({ ...each, isRead: false }));
+    const sent = [a, b].map((each) => ({ ...each, seq: BigInt(each.seq), isRead: false }));
     const devices = [
       holding(a, b),
       holding(b),
       holding(a, { ...b, text: 'c' }),
-      holding({ ...a, place: 3_000n }, b),
+      holding({ ...a, place: '3000' }, b),
       holding(a, b, receipt),
     ];
     expect(devices.flatMap((device) => findProblems([device], sent))).to.deep.equal([
@@ -67,7 +69,10 @@ describe('a device of examples/inbox-sync', () => {
 });
 
 describe('a long poll of examples/inbox-sync', () => {
-  const rows = Array.from({ length: 20_000 }, (_, at) => message(`m${at}`, BigInt(at + 1)));
+  const rows = Array.from(
+    { length: 20_000 },
+    (_, at): Message => ({ id: `m${at}`, type: 'text', text: '', seq: BigInt(at + 1), place: 1n }),
+  );
 
   for (const [title, rowCount, start, expected] of [
     ['stops the cursor at the end of a full page', 350, '0', [100, 100n]],
@@ -83,8 +88,15 @@ describe('a long poll of examples/inbox-sync', () => {
       await client.uid(1).nextRange(rows.length);
       const read: Database['read'] = async (_uid, { after, limit }) =>
         rows.slice(Number(after), rowCount).slice(0, limit);
-      const page = await inboxesOf(client, { read } as Database).sync(1n, start, new AbortController().signal);
-      expect([page.messages.length, page.cursor], violation('paging skips rows')).to.deep.equal(expected);
+      const inboxes = inboxesOf(client, { read, inboxOf: async (uid) => uid } as Database);
+      await using http = createServer((request, response) => void inboxes.sync(request, response));
+      await once(http.listen(0, '127.0.0.1'), 'listening');
+      const url = `http://127.0.0.1:${(http.address() as AddressInfo).port}/sync/1?resume=`;
+      const get = async (resume: string) => (await (await fetch(url + resume)).json()) as { rows: []; resume: string };
+      const page = await get((await get('')).resume.replace(/^r[^~]*/, `r${start}`));
+      expect([page.rows.length, BigInt(/\d+/.exec(page.resume)![0])], violation('paging skips rows')).to.deep.equal(
+        expected,
+      );
     });
   }
 });

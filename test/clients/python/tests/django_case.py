@@ -1,7 +1,6 @@
 """test_examples.py runs this with `manage.py test` of the Django example."""
 
 import uuid
-import zlib
 
 from django.db import connection
 from django.test import TestCase
@@ -13,8 +12,7 @@ class SyncViewTest(TestCase):
         path, message = f"/inboxes/{user}/messages", {"id": "a", "body": "hello"}
         request_count = connection.pool.get_stats()["requests_num"]
         self.client.post(path, message, content_type="application/json")
-        messages = [{**message, "seq": "1", "deleted": False}]
-        resume = f"r1~{zlib.crc32(str(user).encode()):08x}"
-        page = {"upTo": "1", "resume": resume, "more": False, "messages": messages}
-        assert self.client.get(path).json() == page
+        page = self.client.get(f"/sync/{user}").json()
+        assert page["rows"] == [{**message, "seq": "1", "deleted": False}]
+        assert page["resume"].startswith("r1~")
         assert connection.pool.get_stats()["requests_num"] == request_count

@@ -91,20 +91,18 @@ def start(stack, example, env):
 
 
 def test_existing_inbox_comes_in_pages_under_any_spelling_and_raises_the_mark(service):
-    path = f"/inboxes/{service.inbox.lower()}/messages"
+    path = f"/sync/{service.inbox.lower()}"
     first = service.web.get(path).json()
-    second = service.web.get(path, params={"after": first["resume"]}).json()
-    assert [(it["upTo"], it["more"]) for it in (first, second)] == [("500", True), ("501", False)]
-    received = [(row["id"], row["deleted"]) for row in first["messages"] + second["messages"]]
+    second = service.web.get(path, params={"resume": first["resume"]}).json()
+    heads = [(it["resume"].split("~")[0], it["more"], it["reset"]) for it in (first, second)]
+    assert heads == [("r500", True, True), ("r501", False, False)]
+    received = [(row["id"], row["deleted"]) for row in first["rows"] + second["rows"]]
     assert received == [(f"m{seq}", False) for seq in range(1, 502)], MISSED
-    assert service.web.get(path, params={"after": 501}).json()["messages"] == []
+    assert (
+        service.web.get(path, params={"resume": second["resume"], "wait": 0}).json()["rows"] == []
+    )
     with pytest.raises(psycopg.errors.SerializationFailure):
         service.admin.execute(service.insert, [service.inbox, "late", 501])
-
-
-@pytest.mark.parametrize("query", ["after=abc", "after=-1", "wait=61", "wait=nan", "wait=soon"])
-def test_wrong_query_is_the_mistake_of_the_device(service, query):
-    assert service.web.get(f"/inboxes/ada/messages?{query}").status_code in (400, 422)
 
 
 @pytest.mark.parametrize(
@@ -119,19 +117,19 @@ def test_wrong_query_is_the_mistake_of_the_device(service, query):
     ids=["no body", "spam", "NUL", "surrogate", "long id"],
 )
 def test_message_that_cannot_be_stored_is_the_mistake_of_the_device(service, fields):
-    path, headers = f"/inboxes/{uuid.uuid4()}/messages", {"Content-Type": "application/json"}
-    answer = service.web.post(path, content=f"{{{fields}}}", headers=headers)
+    user, headers = uuid.uuid4(), {"Content-Type": "application/json"}
+    answer = service.web.post(f"/inboxes/{user}/messages", content=f"{{{fields}}}", headers=headers)
     assert answer.status_code in (400, 422)
-    assert service.web.get(path).json()["messages"] == []
+    assert service.web.get(f"/sync/{user}").json()["rows"] == []
 
 
-def test_query_of_a_missing_table_gets_500_that_no_browser_keeps(service):
+def test_query_of_a_missing_table_gets_503_without_the_text_of_the_error(service):
     service.admin.execute("ALTER TABLE messages RENAME TO hidden")
     try:
-        answer = service.web.get(f"/inboxes/{service.inbox}/messages")
+        answer = service.web.get(f"/sync/{service.inbox}")
     finally:
         service.admin.execute("ALTER TABLE hidden RENAME TO messages")
-    assert (answer.status_code, answer.headers["Cache-Control"]) == (500, "no-store")
+    assert (answer.status_code, answer.json()) == (503, {"error": "the sync failed, so try again"})
 
 
 def test_django_has_a_migration_for_its_models_and_works_in_a_test_case():
@@ -139,10 +137,3 @@ def test_django_has_a_migration_for_its_models_and_works_in_a_test_case():
     env["PYTHONPATH"] += f":{Path(__file__).parent}"
     run("django", env, "manage.py", "makemigrations", "--check", "--dry-run")
     run("django", env, "manage.py", "test", "django_case")
-
-
-def test_fastapi_ends_a_long_poll_whose_device_has_gone():
-    script = Path(__file__).with_name("fastapi_disconnect.py")
-    env = {**new_database(), "MARK": ""}
-    env["PYTHONPATH"] += f":{EXAMPLES / 'fastapi'}"
-    run("fastapi", env, script)

@@ -26,8 +26,7 @@ from django.conf import settings
 from django.db import connection as django_connection
 from django.db import models
 from django.db.transaction import atomic
-from django.http import HttpRequest, JsonResponse
-from django.views import View
+from django.http import HttpRequest
 from fastapi.testclient import TestClient
 from sqlalchemy import create_engine, orm, text
 from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_async_engine
@@ -130,6 +129,7 @@ def new_fastapi_app(page):
     recipe = run_sections(
         "FastAPI",
         client=client,
+        HAS_MARK=False,
         Session=async_sessionmaker(create_async_engine(page.URL)),
         Annotated=Annotated,
         AsyncIterator=AsyncIterator,
@@ -357,8 +357,6 @@ def site(marked, monkeypatch):
         connection=django_connection,
         Iterable=Iterable,
         HttpRequest=HttpRequest,
-        JsonResponse=JsonResponse,
-        View=View,
     )
     with site.client:
         yield site

@@ -4,7 +4,6 @@ import io.lettuce.core.RedisException;
 import org.hibernate.exception.DataException;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
-import org.springframework.beans.TypeMismatchException;
 import org.springframework.dao.DataAccessException;
 import org.springframework.http.HttpStatus;
 import org.springframework.http.ProblemDetail;
@@ -12,8 +11,6 @@ import org.springframework.http.ResponseEntity;
 import org.springframework.transaction.TransactionException;
 import org.springframework.web.bind.annotation.ExceptionHandler;
 import org.springframework.web.bind.annotation.RestControllerAdvice;
-import org.springframework.web.context.request.async.AsyncRequestTimeoutException;
-import seqsvr.Follower;
 import seqsvr.SeqClient;
 import seqsvr.SeqError;
 
@@ -24,11 +21,9 @@ class ErrorAnswers {
   @ExceptionHandler({
     RedisException.class,
     SeqClient.LateException.class,
-    Follower.CursorAheadException.class,
     IllegalArgumentException.class,
     DataAccessException.class,
-    TransactionException.class,
-    AsyncRequestTimeoutException.class
+    TransactionException.class
   })
   ResponseEntity<ProblemDetail> answer(RuntimeException error) {
     HttpStatus status = statusOf(error);
@@ -43,14 +38,8 @@ class ErrorAnswers {
 
   private static HttpStatus statusOf(RuntimeException error) {
     String code = SeqError.codeOf(error);
-    if ("OUT_OF_RANGE".equals(code)) return HttpStatus.CONFLICT;
-    if (SeqError.argumentOf(error) != null || isInvalidInput(error)) return HttpStatus.BAD_REQUEST;
+    if (error.getCause() instanceof DataException) return HttpStatus.BAD_REQUEST;
     if ("INVALID_ARGUMENT".equals(code)) return HttpStatus.INTERNAL_SERVER_ERROR;
     return HttpStatus.SERVICE_UNAVAILABLE; // A sender retries with the same id.
-  }
-
-  /** Returns whether a parameter is no number, or the database cannot store a text. */
-  private static boolean isInvalidInput(RuntimeException error) {
-    return error instanceof TypeMismatchException || error.getCause() instanceof DataException;
   }
 }

@@ -5,8 +5,6 @@ import io.lettuce.core.RedisURI;
 import org.springframework.beans.factory.annotation.Value;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.SpringBootApplication;
-import org.springframework.boot.tomcat.ConfigurableTomcatWebServerFactory;
-import org.springframework.boot.web.server.WebServerFactoryCustomizer;
 import org.springframework.context.annotation.Bean;
 import org.springframework.core.env.Environment;
 import org.springframework.jdbc.core.simple.JdbcClient;
@@ -53,10 +51,5 @@ public class InboxApplication {
     feed.counter(InboxService::counterOf).shared(true);
     if (mark.isEmpty()) return feed;
     return feed.raiseMarks(batch -> jdbc.sql(raiseMarks).param(batch).query(String.class).single());
-  }
-
-  @Bean
-  WebServerFactoryCustomizer<ConfigurableTomcatWebServerFactory> noStore() {
-    return tomcat -> tomcat.addEngineValves(new NoStoreValve());
   }
 }

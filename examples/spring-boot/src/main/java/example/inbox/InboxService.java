@@ -2,13 +2,16 @@ package example.inbox;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import java.util.Optional;
 import java.util.function.LongConsumer;
+import org.springframework.beans.factory.annotation.Value;
 import org.springframework.http.HttpStatus;
 import org.springframework.stereotype.Service;
 import org.springframework.transaction.support.TransactionTemplate;
 import org.springframework.web.server.ResponseStatusException;
 import seqsvr.Counter;
 import seqsvr.SeqClient;
+import seqsvr.SeqClient.TxOption;
 
 @Service
 class InboxService {
@@ -24,30 +27,34 @@ class InboxService {
   private final UserRepository users;
   private final MessageRepository messages;
   private final TransactionTemplate template;
+  private final TxOption[] options;
 
   InboxService(
       SeqClient client,
       UserRepository users,
       MessageRepository messages,
-      TransactionTemplate template) {
+      TransactionTemplate template,
+      @Value("${seqsvr.mark}") String mark) {
     this.client = client;
     this.users = users;
     this.messages = messages;
     this.template = template;
+    options =
+        mark.isEmpty()
+            ? new TxOption[] {TxOption.REPEATABLE}
+            : new TxOption[] {TxOption.REPEATABLE, TxOption.HAS_MARK};
   }
 
   static Counter counterOf(String inbox) {
     return Counter.key(KEY_PREFIX + inbox);
   }
 
-  /** Returns the user's inbox as the database spells it. */
-  String authorize(String name) {
+  /** The access check. It returns the user's inbox as the database spells it. */
+  Optional<String> inboxOf(String name) {
     // Real authentication goes here: check that the caller may use this inbox, and register nobody.
-    if (name.getBytes(UTF_8).length > NAME_MAX_BYTES)
-      throw new ResponseStatusException(HttpStatus.BAD_REQUEST, "the name is too long");
+    if (name.isEmpty() || name.getBytes(UTF_8).length > NAME_MAX_BYTES) return Optional.empty();
     User user = users.find(name).orElseGet(() -> register(name));
-    if (!user.isActive) throw new ResponseStatusException(HttpStatus.FORBIDDEN);
-    return user.name;
+    return user.isActive ? Optional.of(user.name) : Optional.empty();
   }
 
   long send(String inbox, String id, String body) throws InterruptedException {
@@ -79,7 +86,9 @@ class InboxService {
   /** Readers get the change after this transaction has committed. */
   private long write(String inbox, LongConsumer store) throws InterruptedException {
     return client.transaction(
-        template::executeWithoutResult, status -> client.write(counterOf(inbox), store::accept));
+        template::executeWithoutResult,
+        status -> client.write(counterOf(inbox), store::accept),
+        options);
   }
 
   private static void requireFound(int rowCount) {
