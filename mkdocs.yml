@@ -42,6 +42,7 @@ nav:
       - docs/keys.md
       - docs/glossary.md
   - Guides for applications:
+      - docs/endpoints.md
       - docs/readers.md
       - Libraries:
           - Node: docs/client.md
@@ -50,7 +51,7 @@ nav:
           - Java: clients/java/README.md
           - What they share: clients/README.md
       - docs/transactions.md
-      - docs/endpoints.md
+      - docs/sync-protocol.md
       - docs/messenger.md
       - docs/sync-clients.md
       - The mark: docs/mark.md
@@ -71,6 +72,7 @@ nav:
           - Python: examples/python/README.md
           - HTTP: examples/http/README.md
           - gRPC: examples/raw-grpc/README.md
+          - examples/move/README.md
   - Operations:
       - Troubleshooting: OPERATIONS.md
       - docs/late-messages.md

@@ -7,7 +7,9 @@ import { DEFAULT_PORT } from '../../src/cli/connect/connection.ts';
 import { blocksOf } from '../harness/blocks.ts';
 import { freeServePort } from '../harness/cluster/served-node.ts';
 import { projectRoot } from '../harness/project-root.ts';
-import { pause, until } from '../harness/until.ts';
+import { freePort } from '../harness/ports.ts';
+import { launchChromium } from '../harness/processes/chromium.ts';
+import { eventually, pause, until } from '../harness/until.ts';
 import { packedPackage } from './installation.ts';
 import { atEnd, environment } from './project.ts';
 import { temporaryFolder } from '../harness/temporary-folder.ts';
@@ -30,28 +32,50 @@ describe('the tutorial', function () {
       SEQSVR_ENDPOINTS: address,
     };
 
-    const [server, commands, laptop] = [
+    const [server, commands, laptop, web] = [
+      new Terminal(folder, env),
       new Terminal(folder, env),
       new Terminal(folder, env),
       new Terminal(folder, env),
     ];
+    const webPort = String(await freePort());
     const lines = PAGE.split('\n');
     for (const block of blocksOf(PAGE)) {
-      const text = block.text.replaceAll(`127.0.0.1:${DEFAULT_PORT}`, address);
+      const text = block.text.replaceAll(`127.0.0.1:${DEFAULT_PORT}`, address).replaceAll('8080', webPort);
       if (block.language === 'js') {
         writeFileSync(join(folder, /^\/\/ (\w+\.mjs)\n/.exec(text)![1]!), text);
         continue;
       }
+      if (lines[block.line - 2] === '<!-- browser -->') {
+        await expectShown(`http://127.0.0.1:${webPort}`, text);
+        continue;
+      }
       const number = /^<!-- terminal (\d) -->$/.exec(lines[block.line - 2]!)?.[1];
-      const terminal = [server, commands, laptop][Number(number) - 1] ?? expect.fail(`line ${block.line}: no terminal`);
+      const terminal =
+        [server, commands, laptop, web][Number(number) - 1] ?? expect.fail(`line ${block.line}: no terminal`);
+      if (terminal === web) await laptop.close();
       if (block.language === 'sh') terminal.type(text.replace('PID', () => /"pid":(\d+).*\n$/.exec(server.shown)![1]!));
       else await terminal.expectNext(text);
       if (text.startsWith('kill ')) await pause(DOWNTIME_MS);
     }
-    await Promise.all([commands.close(), laptop.close()]);
-    expect([commands.unread, laptop.unread]).to.deep.equal(['', '']);
+    await Promise.all([commands.close(), web.close()]);
+    expect([commands.unread, laptop.unread, web.unread]).to.deep.equal(['', '', '']);
   });
 });
+
+/** Without Chromium, it checks the rows that the page would get. */
+async function expectShown(url: string, expected: string): Promise<void> {
+  await using browser = await launchChromium();
+  const tab = await browser?.newPage();
+  await tab?.goto(url);
+  const fetched = async () =>
+    ((await (await fetch(`${url}/sync`)).json()) as { rows: { body: string }[] }).rows
+      .map(({ body }) => body)
+      .join('\n');
+  await eventually('the page shows the messages', async () =>
+    expect(await (tab?.textContent('pre') ?? fetched())).to.equal(expected),
+  );
+}
 
 /** A shell that runs the lines typed into it one after another, with stdout and stderr in one stream. */
 class Terminal {

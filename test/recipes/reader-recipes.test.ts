@@ -1,12 +1,12 @@
 import { type AsyncLocalStorage, AsyncResource } from 'node:async_hooks';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
-import { createServer, type ServerResponse } from 'node:http';
+import { createServer, type IncomingMessage } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import pg, { type Pool, type PoolClient } from 'pg';
-import type { Feed, Page, RowsRequest, SeqClient } from '../../src/client/client.ts';
+import type { Feed, Page, RowsRequest, SeqClient, SyncEndpoint } from '../../src/client/client.ts';
 import { MemorySeqServer } from '../../src/client/testing.ts';
 import { blocksOf } from '../harness/blocks.ts';
 import { findProgram } from '../harness/processes/find-program.ts';
@@ -42,12 +42,9 @@ interface Recipes {
   feedOnReplica(replica: Pool): Feed<object>;
   readonly readMany: (requests: RowsRequest[]) => Promise<object[][]>;
   applyOnDevice(messages: Map<string, string>, rows: readonly object[]): void;
-  sync(inbox: string, cursor: string, response: ServerResponse): Promise<void>;
+  endpointFor(nameOf: () => Promise<string>): SyncEndpoint<IncomingMessage>;
   readonly tenants: AsyncLocalStorage<string>;
   readonly tenantInboxes: Feed<{ id: string }>;
-  changeAccess(db: PoolClient, inbox: string): Promise<unknown>;
-  syncWithAccess(inbox: string, device: object): Promise<Page<object> & { reset: boolean }>;
-  followWithAccess(inbox: string, device: object, signal: AbortSignal): AsyncIterator<Page<object>>;
 }
 
 describe('the recipes of docs/readers.md on PostgreSQL', function () {
@@ -81,10 +78,9 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
     server = await MemorySeqServer.start({ writeTimeoutMs: WRITE_TIMEOUT_MS });
     cleanUps.push(() => server.close());
     recipes = await connect(primary);
-    await recipes.primary.query(BLOCKS.find(({ language }) => language === 'sql')!.text);
+    await recipes.primary.query(sqlWith('CREATE TABLE users'));
     await recipes.primary.query(readFileSync(join(projectRoot, 'mark/mark-postgresql.sql'), 'utf8'));
     await recipes.primary.query("CALL seqsvr_mark.protect('inboxes', 'messages', 'inbox', 'seq', '')");
-    await recipes.primary.query(sqlWith('access_version'));
   });
 
   async function connect(to: PostgresServer, { address } = server): Promise<Recipes> {
@@ -155,7 +151,7 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
       await recipes.insert(db, inbox, 'a', 'first');
       await errorOf(db.query('SELECT 1/0'));
     });
-    expect(String(await errorOf(failed))).to.include('PostgreSQL rolled back');
+    expect(String(await errorOf(failed))).to.include('PostgreSQL rolled the transaction back');
     expect(await stable()).to.equal(1n);
   });
 
@@ -246,20 +242,22 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
     ]);
   });
 
-  it('answers a long poll without holding a connection, raises the mark, and rejects bad cursors', async () => {
+  it('answers a long poll without holding a connection, and raises the mark', async () => {
     await recipes.primary.query('INSERT INTO users (name) VALUES ($1)', [inbox]);
-    await using http = createServer(({ url }, response) => void recipes.sync(inbox, url!.slice(1), response));
+    const endpoint = recipes.endpointFor(async () => inbox.toUpperCase());
+    await using http = createServer((request, response) => void endpoint(request, response));
     await once(http.listen(0, '127.0.0.1'), 'listening');
-    const get = (cursor: string) => fetch(`http://127.0.0.1:${(http.address() as AddressInfo).port}/${cursor}`);
-    const synced = get('0');
+    const get = async (from: string) =>
+      (await fetch(`http://127.0.0.1:${(http.address() as AddressInfo).port}/?resume=${from}`)).json() as Promise<
+        Page<object>
+      >;
+    const synced = get((await get('')).resume);
     await untilTrue(() => recipes.client.underWay['subscriptions'] === 1);
     expect(recipes.primary.idleCount, 'no transaction is open').to.equal(recipes.primary.totalCount);
     await insert('a');
-    const rows = [{ id: 'a', seq: '1', body: 'first' }];
-    expect(await (await synced).json()).to.deep.equal({ rows, cursor: '1', resume: 'r1', more: false });
+    expect(await synced).to.deep.include({ rows: [{ id: 'a', body: 'first' }], more: false, reset: false });
     const unnumbered = recipes.primary.query("UPDATE messages SET body = '' WHERE inbox = $1", [inbox]);
     expect(await errorOf(unnumbered)).to.include({ code: '40001' });
-    expect([(await get('x')).status, (await get('99')).status]).to.deep.equal([400, 410]);
   });
 
   it("gives each tenant's sync and follow its own rows under row-level security, and fails without one", async () => {
@@ -285,44 +283,37 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
     }
   });
 
-  it('resets a waiting device when its access changes, so that hidden rows leave and shown ones arrive', async () => {
+  it('resets a waiting device when its version changes, so that hidden rows leave and shown ones arrive', async () => {
     const { primary: db } = recipes;
-    await db.query('INSERT INTO users (name) VALUES ($1)', [inbox]);
     for (const id of ['old', 'new']) await insert(id);
     await db.query(`ALTER TABLE messages ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
       CREATE POLICY member ON messages USING (id = 'old')`);
     try {
-      let device = {};
-      const poll = async () => {
-        const page = await recipes.syncWithAccess(inbox, device);
-        if (page.reset) messages.clear();
-        receive((device = page));
-        return [...messages.keys()];
-      };
-      expect(await poll()).to.deep.equal(['old']);
-      const waiting = errorOf(poll());
-      await untilTrue(() => recipes.client.underWay['subscriptions'] === 1);
-      await recipes.transaction(async (own) => {
-        await own.query("ALTER POLICY member ON messages USING (id = 'new')");
-        await recipes.changeAccess(own, inbox);
+      let version = 0;
+      const endpoint = recipes.inboxes.endpoint({
+        authorize: () => ({ user: 'ada', id: inbox, version }),
+        toJson: (row) => row,
       });
+      const poll = async () => {
+        const response = await endpoint(new Request(`http://service/?resume=${resume}`));
+        const page = (await response.json()) as Page<object> & { reset: boolean };
+        if (page.reset) messages.clear();
+        if (response.ok) receive({ ...page, cursor: '0' });
+        return [response.status, ...messages.keys()];
+      };
+      expect(await poll()).to.deep.equal([200, 'old']);
+      const waiting = poll();
+      await untilTrue(() => recipes.client.underWay['subscriptions'] === 1);
+      await db.query("ALTER POLICY member ON messages USING (id = 'new')");
+      version += 1;
       await edit('new', 'second');
-      expect(String(await waiting)).to.include('the access has changed');
-      expect(await poll()).to.deep.equal(['new']);
+      expect([await waiting, await poll()]).to.deep.equal([
+        [503, 'old'],
+        [200, 'new'],
+      ]);
     } finally {
       await db.query('DROP POLICY member ON messages; ALTER TABLE messages DISABLE ROW LEVEL SECURITY');
     }
-  });
-
-  it('ends a stream before it sends a page that was written after the access changed', async () => {
-    await recipes.primary.query('INSERT INTO users (name) VALUES ($1)', [inbox]);
-    await insert('shared');
-    const pages = recipes.followWithAccess(inbox, { version: 0 }, new AbortController().signal);
-    receive((await pages.next()).value);
-    const next = pages.next();
-    await recipes.transaction((db) => recipes.changeAccess(db, inbox));
-    await insert('private');
-    expect([(await next).done, [...messages.keys()]]).to.deep.equal([true, ['shared']]);
   });
 
   it('gives each request of readMany its own rows and limit', async () => {
