@@ -132,7 +132,12 @@ export class Calls {
   ask<Value>(target: Target, op: FrameOp<Value>, terms: CallTerms): Promise<Value> {
     if (this.#config.isShared || this.#isClosed) return this.send(target, op, terms);
     const share = this.#readerShareOf(this.#sets.find(target) ?? this.#sets.home);
-    if (share.tryEnter()) return this.send(target, op, terms).finally(share.leave);
+    if (share.tryEnter()) {
+      const answer = this.send(target, op, terms);
+      // Unlike finally(), this adds no promises to the caller's path.
+      answer.then(share.leave, share.leave);
+      return answer;
+    }
     const { clock } = this.#config;
     const startedMs = clock.nowMs();
     return share.enter(terms).then(

@@ -1,10 +1,12 @@
 import { type ErrorCode, type FeedArgument, SeqError } from '../../base/errors.ts';
 import { fraction } from '../../base/random.ts';
-import { BATCH_ITEMS_MAX } from '../../model/operation.ts';
+import { BATCH_ITEMS_MAX, type StabilityResult } from '../../model/operation.ts';
+import { withArgument } from '../errors.ts';
 import type { DeviceReader } from './device-reader.ts';
 import type { IdCursor } from './options.ts';
 import type { Page } from './paging.ts';
-import { type FeedParts, onStop, stopErrorOf } from './parts.ts';
+import { type FeedParts, onStop, type Question, stopErrorOf } from './parts.ts';
+import { firstTermsOf, isIdle } from './question.ts';
 
 /**
  * How many ids one call reads, apart from those that it finds behind a gap. It also raises this many marks at a time,
@@ -44,7 +46,8 @@ export interface IdFailure<Id = string> {
 interface BatchPollOptions<Row, Id> {
   readonly signal: AbortSignal | undefined;
   /** Throws if the id or the cursor is invalid. */
-  readonly readerOf: (id: Id, cursor: unknown) => DeviceReader<Row, Id>;
+  readonly questionOf: (id: Id, cursor: unknown) => Question<Id>;
+  readonly readerOf: (question: Question<Id>) => DeviceReader<Row, Id>;
 }
 
 /** What a phase of the call returns. */
@@ -109,25 +112,39 @@ export class BatchPoll<Row, Id> {
   }
 
   /**
-   * Returns the readers that got an answer. If seqsvr answers none, further questions would wait as long, so it returns
+   * Returns a reader for each id that may have news. If seqsvr answers none, further questions would wait as long, so it returns
    * `undefined`, or throws if the call has no news to deliver.
    */
   async #ask(group: readonly IdCursor<Id>[]): Promise<DeviceReader<Row, Id>[] | undefined> {
-    const readers: DeviceReader<Row, Id>[] = [];
+    const { reader: owners, check } = this.#feed;
+    const { signal, questionOf, readerOf } = this.#options;
+    const questions: Question<Id>[] = [];
     for (const [id, cursor] of group) {
       try {
-        readers.push(this.#options.readerOf(id, cursor));
+        questions.push(questionOf(id, cursor));
       } catch (error) {
         this.#errors.push(failureOf(id, error));
       }
     }
-    this.#readers.push(...readers);
     const errorCount = this.#errors.length;
+    const terms = firstTermsOf(this.#feed, signal);
     // Questions that begin together share a frame for each owner.
-    const answered = await this.#each(readers, (reader) => reader.ask());
+    const outcomes = await Promise.allSettled(questions.map(({ target }) => owners.askOnce(target, terms)));
+    const answers = new Map<DeviceReader<Row, Id>, StabilityResult>();
+    const maySample = check.isDue;
+    let hasIdle = false;
+    questions.forEach((question, at) => {
+      const outcome = outcomes[at];
+      if (outcome?.status !== 'fulfilled') this.#errors.push(failureOf(question.id, withArgument(outcome?.reason)));
+      else if (maySample || !isIdle(question, outcome.value)) answers.set(readerOf(question), outcome.value);
+      else hasIdle = true;
+    });
+    this.#readers.push(...answers.keys());
+    const answered = await this.#each([...answers.keys()], (reader) => reader.ask(answers.get(reader)));
     const failures = this.#errors.slice(errorCount);
     const [outage] = failures;
-    if (outage === undefined || answered.length > 0 || failures.some(({ argument }) => argument)) return answered;
+    const isAnswered = hasIdle || answered.length > 0;
+    if (outage === undefined || isAnswered || failures.some(({ argument }) => argument)) return answered;
     if (this.#movable.length + this.#uncertain.length === 0) throw outage.error;
     return undefined;
   }

@@ -17,11 +17,14 @@ export class CounterCheck {
     this.#clock = clock;
   }
 
+  get isDue(): boolean {
+    return this.#clock.nowMs() - this.#sampledAtMs >= SAMPLE_EVERY_MS;
+  }
+
   /** Returns true if this idle poll must read. Rows above their counter would otherwise never be seen. */
   takeSample(): boolean {
-    const nowMs = this.#clock.nowMs();
-    if (nowMs - this.#sampledAtMs < SAMPLE_EVERY_MS) return false;
-    this.#sampledAtMs = nowMs;
+    if (!this.isDue) return false;
+    this.#sampledAtMs = this.#clock.nowMs();
     return true;
   }
 }

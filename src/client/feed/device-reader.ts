@@ -1,6 +1,7 @@
 import { Canceller, type CancelSignal } from '../../base/cancellation.ts';
 import { SeqError } from '../../base/errors.ts';
 import { shortestMs } from '../../model/lease.ts';
+import type { StabilityResult } from '../../model/operation.ts';
 import { recentAfter, type RecentRange } from '../../model/recent.ts';
 import { showId } from '../delay-warnings.ts';
 import { withArgument } from '../errors.ts';
@@ -121,8 +122,9 @@ export class DeviceReader<Row, Id> {
     return this.#heard;
   }
 
-  async ask(): Promise<void> {
-    const { stable } = await this.#askOwner(this.#start, { strict: false });
+  /** `first` is the owner's answer, if the call has one already. */
+  async ask(first?: StabilityResult): Promise<void> {
+    const { stable } = await this.#askOwner(this.#start, { strict: false, first });
     this.#upTo = higherOf(this.#upTo, stable);
     this.#askedToken = this.#heard?.answer.token;
     this.#hasHint = this.#latest > this.#start;
@@ -168,22 +170,20 @@ export class DeviceReader<Row, Id> {
     return this.#naming(this.#read(isWaiting));
   }
 
-  /** The page of a device that has nothing to read. */
-  emptyPage(): Page<Row> {
-    return this.#paging.emptyPage();
-  }
-
   /** Returns to the first position, because the device does not get the pages that were read. */
   discardPages(): void {
     this.#paging = new Paging(this.#device, this.#feed);
     this.#hasHint = true;
   }
 
-  async #askOwner(after: bigint, { strict }: { readonly strict: boolean }): Promise<StableTracker> {
-    const { reader, clock } = this.#feed;
+  async #askOwner(
+    after: bigint,
+    { strict, first }: { readonly strict: boolean; readonly first?: StabilityResult | undefined },
+  ): Promise<StableTracker> {
+    const { reader, clock, terms: usual } = this.#feed;
     try {
-      const terms = { ...reader.termsOf(strict ? { strict } : {}), signal: this.#ended };
-      const { answer, tracker } = await reader.ask(this.#device.target, after, terms);
+      const terms = { ...usual, strict: strict || usual.strict, signal: this.#ended };
+      const { answer, tracker } = await reader.ask(this.#device.target, after, terms, first);
       this.#hear({ answer, at: clock.now() });
       return tracker;
     } catch (error) {

@@ -4,13 +4,15 @@ import { Canceller, eitherOf } from '../../base/cancellation.ts';
 import { invalid, messageOf, SeqError, show } from '../../base/errors.ts';
 import { quote } from '../../base/quote.ts';
 import { parseKey } from '../../model/keys.ts';
+import type { StabilityResult } from '../../model/operation.ts';
 import type { ClientCore } from '../core.ts';
-import { CounterHandle, targetOf } from '../counter.ts';
+import { targetOf } from '../counter.ts';
 import { showId } from '../delay-warnings.ts';
 import { endpointOf, type NodeRequest, type SyncEndpoint } from '../endpoint/endpoint.ts';
 import type { Access, EndpointOptions } from '../endpoint/options.ts';
 import { withArgument } from '../errors.ts';
 import { checkObject, checkSignal, parseInteger, type SeqLike, TIMEOUT_MAX_MS } from '../options.ts';
+import type { Target } from '../routing/table.ts';
 import { BatchPoll, type SyncManyResult } from './batch-poll.ts';
 import { BATCH_MAX, CallbackQueue } from './callback-queue.ts';
 import { CounterCheck } from './counter-check.ts';
@@ -19,6 +21,7 @@ import { Gaps } from './gaps.ts';
 import { GroupedFollow, type OpenGroups } from './grouped-follow.ts';
 import { Marks } from './marks.ts';
 import {
+  checkId,
   encodeId,
   type FeedCursors,
   type FeedOptions,
@@ -27,11 +30,12 @@ import {
   type RowsRequest,
 } from './options.ts';
 import type { Page } from './paging.ts';
-import type { Device, FeedParts } from './parts.ts';
+import type { Device, FeedParts, Question } from './parts.ts';
 import { DevicePoll } from './poll.ts';
 import { checksumOf, parseDevicePosition } from './position.ts';
 import { findPresent } from './present.ts';
 import { DevicePush } from './push.ts';
+import { firstErrorOf, firstTermsOf, idlePageOf, isIdle } from './question.ts';
 
 /**
  * Answers "what is new since my cursor?" from the application's table; see SeqClient.feed(). A cursor is the `resume`
@@ -98,6 +102,8 @@ export interface SyncOptions {
 const WARN_EVERY_MS = 1_000;
 const SIGNAL_KEYS: ReadonlySet<string> = new Set(['signal']);
 const SYNC_KEYS: ReadonlySet<string> = new Set(['waitMs', ...SIGNAL_KEYS]);
+const NO_OPTIONS: SyncOptions = {};
+const WAIT_RANGE = { what: 'waitMs', min: 0, max: TIMEOUT_MAX_MS };
 const DONE = { done: true, value: undefined } as const;
 
 interface QueuedRead<Id> extends RowsRequest<Id> {
@@ -129,6 +135,7 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
       clock,
       random,
       reader,
+      terms: { ...reader.termsOf({}), signal: this.#closing },
       watches: reader.newSharedWatches(early),
       check: new CounterCheck(clock),
       delays,
@@ -153,25 +160,41 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
     });
   }
 
-  async sync(id: Id, cursor?: SeqLike | null, options: SyncOptions = {}): Promise<Page<Row>> {
-    checkObject(options, 'options of sync', SYNC_KEYS);
-    const waitMs = parseInteger(options.waitMs ?? 0, { what: 'waitMs', min: 0, max: TIMEOUT_MAX_MS });
+  async sync(id: Id, cursor?: SeqLike | null, options: SyncOptions = NO_OPTIONS): Promise<Page<Row>> {
+    if (options !== NO_OPTIONS) checkObject(options, 'options of sync', SYNC_KEYS);
+    const waitMs = parseInteger(options.waitMs ?? 0, WAIT_RANGE);
     this.#checkCaller(options);
-    return new DevicePoll(this.#parts, this.#deviceOf(id, cursor, options)).run(waitMs);
+    const parts = this.#parts;
+    const { signal } = options;
+    const question = this.#questionOf(id, cursor);
+    const startedAtMs = parts.clock.nowMs();
+    let answer: StabilityResult;
+    try {
+      answer = await parts.reader.askOnce(question.target, firstTermsOf(parts, signal));
+    } catch (error) {
+      throw firstErrorOf(parts, signal, error);
+    }
+    // A new device and a sample read anyway, in case their rows are above the counter.
+    if (waitMs === 0 && answer.latest > 0n && isIdle(question, answer) && !parts.check.isDue)
+      return idlePageOf(question);
+    return new DevicePoll(parts, this.#deviceOf(question, signal)).run(answer, { startedAtMs, waitMs });
   }
 
   async syncMany(cursors: FeedCursors<Id>, options: SyncOptions = {}): Promise<SyncManyResult<Row, Id>> {
     checkObject(options, 'options of syncMany', SIGNAL_KEYS);
     this.#checkCaller(options);
-    const readerOf = (id: Id, cursor: unknown): DeviceReader<Row, Id> =>
-      new DeviceReader(this.#parts, this.#deviceOf(id, cursor, options));
-    return new BatchPoll(this.#parts, { signal: options.signal, readerOf }).run(parseCursors(cursors));
+    const { signal } = options;
+    return new BatchPoll<Row, Id>(this.#parts, {
+      signal,
+      questionOf: (id, cursor) => this.#questionOf(id, cursor),
+      readerOf: (question) => new DeviceReader(this.#parts, this.#deviceOf(question, signal)),
+    }).run(parseCursors(cursors));
   }
 
   async present(id: Id, options: SyncOptions = {}): Promise<string> {
     checkObject(options, 'options of present', SIGNAL_KEYS);
     this.#checkCaller(options);
-    return findPresent(this.#parts, this.#deviceOf(id, 0n, options));
+    return findPresent(this.#parts, this.#deviceOf(this.#questionOf(id, 0n), options.signal));
   }
 
   /** A generator could not return while it waits, and would keep its last page in memory. */
@@ -217,7 +240,7 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
 
   #pagesOf(id: Id, cursor: unknown, options: SyncOptions): Pick<DevicePush<Row, Id>, 'next' | 'end'> {
     try {
-      const device = this.#deviceOf(id, cursor, options);
+      const device = this.#deviceOf(this.#questionOf(id, cursor), options.signal);
       return this.#options.shared
         ? new GroupedFollow(this.#parts, device, this.#openGroups)
         : new DevicePush(this.#parts, device);
@@ -234,25 +257,33 @@ export class TableFeed<Row, Id> implements Feed<Row, Id> {
       throw invalid('a feed must not be read inside a transaction or scope, because an old snapshot can hide rows');
   }
 
-  #deviceOf(id: Id, cursor: unknown, { signal }: SyncOptions): Device<Row, Id> {
-    const { counter, read, shared } = this.#options;
-    const key = checkingId(() => encodeId(id));
+  #questionOf(id: Id, cursor: unknown): Question<Id> {
+    const { counter, shared } = this.#options;
+    checkingId(checkId, id);
     if (counter === undefined && typeof id !== 'string')
       throw invalid(`an id must be a string unless the feed has the option counter, got ${show(id)}`);
-    const given = checkingId(() => (counter === undefined ? new CounterHandle(this.#core, parseKey(id)) : counter(id)));
-    const target = targetOf(given);
-    checkingId(() => this.#core.writer.checkSpelling(target));
-    const context = read === undefined || shared ? undefined : new AsyncResource('seqsvr.read');
-    const ownId = shared ? copyOf(id) : id;
+    const target = counter === undefined ? checkingId(parseKey, id) : targetOf(checkingId(counter, id));
+    checkingId(this.#checkSpelling, target);
     const checksum = checksumOf(id);
+    const position = parseDevicePosition(cursor, { checksum, early: this.#parts.early });
+    return { id: shared ? copyOf(id) : id, checksum, target, position };
+  }
+
+  readonly #checkSpelling = (target: Target): void => this.#core.writer.checkSpelling(target);
+
+  /** It must be called in the caller's context. */
+  #deviceOf({ id, checksum, target, position }: Question<Id>, signal: AbortSignal | undefined): Device<Row, Id> {
+    const { read, shared } = this.#options;
+    const key = encodeId(id);
+    const context = read === undefined || shared ? undefined : new AsyncResource('seqsvr.read');
     return {
-      id: ownId,
+      id,
       key,
       checksum,
       signal,
       target,
-      position: parseDevicePosition(cursor, { checksum, early: this.#parts.early }),
-      read: (after, limit, ended) => this.#reads.run({ id: ownId, key, after, limit, context }, ended),
+      position,
+      read: (after, limit, ended) => this.#reads.run({ id, key, after, limit, context }, ended),
     };
   }
 
@@ -296,9 +327,9 @@ function copyOf<Id>(id: Id): Id {
   return isUint8Array(id) ? (Uint8Array.prototype.slice.call(id) as Id) : id;
 }
 
-function checkingId<Value>(parseIt: () => Value): Value {
+function checkingId<Given, Value>(parseIt: (given: Given) => Value, given: Given): Value {
   try {
-    return parseIt();
+    return parseIt(given);
   } catch (error) {
     throw withArgument(error);
   }

@@ -114,10 +114,14 @@ export function parseCursors<Id>(cursors: FeedCursors<Id>): IdCursor<Id>[] {
   return pairs;
 }
 
-/** Returns an id as the JSON that the mark's procedure reads. Throws INVALID_ARGUMENT unless it is a FeedId. */
+/** Throws INVALID_ARGUMENT unless the value is a FeedId. */
+export function checkId(id: unknown): void {
+  if (typeof id !== 'string' && typeof id !== 'bigint' && !Number.isSafeInteger(id) && !ArrayBuffer.isView(id))
+    throw invalid(`an id must be a string, a safe integer, a bigint or bytes, got ${show(id)}`);
+}
+
+/** Returns a FeedId as the JSON that the mark's procedure reads. */
 export function encodeId(id: unknown): string {
-  if (typeof id === 'string' || typeof id === 'bigint' || Number.isSafeInteger(id)) return JSON.stringify(String(id));
-  if (ArrayBuffer.isView(id))
-    return `{"hex":"${Buffer.from(id.buffer, id.byteOffset, id.byteLength).toString('hex')}"}`;
-  throw invalid(`an id must be a string, a safe integer, a bigint or bytes, got ${show(id)}`);
+  if (!ArrayBuffer.isView(id)) return JSON.stringify(String(id));
+  return `{"hex":"${Buffer.from(id.buffer, id.byteOffset, id.byteLength).toString('hex')}"}`;
 }

@@ -116,12 +116,7 @@ export class Paging<Row> {
   /** Starts a new device at this cursor, and returns its `resume`. */
   startAt(cursor: bigint): string {
     this.#cursor = cursor;
-    return this.emptyPage().resume;
-  }
-
-  /** The page of a device that has nothing to read. */
-  emptyPage(): Page<Row> {
-    return this.#pageOf([], { more: false });
+    return this.#pageOf([], { more: false }).resume;
   }
 
   /**

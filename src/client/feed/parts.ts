@@ -3,6 +3,7 @@ import type { Clock } from '../../base/clock.ts';
 import type { Random } from '../../base/random.ts';
 import type { DelayWarnings } from '../delay-warnings.ts';
 import { abortedError, closedError } from '../errors.ts';
+import type { CallTerms } from '../options.ts';
 import type { Reader } from '../reading/reader.ts';
 import type { SharedWatches } from '../reading/shared-watches.ts';
 import type { Target } from '../routing/table.ts';
@@ -17,6 +18,8 @@ export interface FeedParts<Row, Id> extends PagingOptions<Row> {
   readonly clock: Clock;
   readonly random: Random;
   readonly reader: Reader;
+  /** The terms of a question that ends with the feed. */
+  readonly terms: CallTerms;
   readonly watches: SharedWatches;
   readonly check: CounterCheck;
   readonly delays: DelayWarnings;
@@ -29,15 +32,19 @@ export interface FeedParts<Row, Id> extends PagingOptions<Row> {
   readonly report: (error: unknown, id: Id) => void;
 }
 
-/** What one call reads, and from where. */
-export interface Device<Row, Id> {
+/** Where a device stands. */
+export interface Question<Id> {
   readonly id: Id;
-  /** The id as JSON. */
-  readonly key: string;
   /** Names the id in a `resume`. */
   readonly checksum: string;
   readonly target: Target;
   readonly position: Position;
+}
+
+/** What one call reads, and from where. */
+export interface Device<Row, Id> extends Question<Id> {
+  /** The id as JSON. */
+  readonly key: string;
   readonly signal: AbortSignal | undefined;
   readonly read: (after: bigint, limit: number, signal: CancelSignal) => Promise<readonly Row[]>;
 }

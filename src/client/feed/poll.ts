@@ -1,6 +1,8 @@
 import { sleep } from '../../base/clock.ts';
+import type { StabilityResult } from '../../model/operation.ts';
 import type { Page } from './paging.ts';
 import { onStop, stopErrorOf } from './parts.ts';
+import { idlePageOf } from './question.ts';
 import { WaitingRead } from './waiting-read.ts';
 
 /** A waiting sync holds an unmoved cursor back for this long, because the device would ask again immediately. */
@@ -15,13 +17,16 @@ type PollState = 'holdingBack' | 'waiting' | 'over';
 
 /** Serves one call of sync(), which may wait for news. */
 export class DevicePoll<Row, Id> extends WaitingRead<Row, Id> {
-  async run(waitMs: number): Promise<Page<Row>> {
+  /** `first` is the owner's answer to the question with which the call began at `startedAtMs`. */
+  async run(
+    first: StabilityResult,
+    { startedAtMs, waitMs }: { startedAtMs: number; waitMs: number },
+  ): Promise<Page<Row>> {
     const { feed, reader } = this;
     const { signal } = this.device;
-    const startedAtMs = feed.clock.nowMs();
     const detach = onStop(feed, signal, () => this.end(stopErrorOf(feed, signal)));
     try {
-      await reader.ask();
+      await reader.ask(first);
       const page = await this.#awaitPage(startedAtMs, waitMs);
       const pauseMs = startedAtMs + HOLD_BACK_MS - feed.clock.nowMs();
       if (page.more && !this.#isProgress(page) && pauseMs > 0)
@@ -54,7 +59,7 @@ export class DevicePoll<Row, Id> extends WaitingRead<Row, Id> {
   #readUnlessIdle(): Page<Row> | Promise<Page<Row>> {
     const { reader } = this;
     const mustRead = this.device.position.cursor === 0n || !reader.isIdle || this.feed.check.takeSample();
-    return mustRead ? reader.read() : reader.emptyPage();
+    return mustRead ? reader.read() : idlePageOf(this.device);
   }
 
   /**

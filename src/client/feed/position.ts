@@ -114,11 +114,12 @@ function parseResume(resume: string): Position {
   const fail = (): never => {
     throw refusal(`a resume must be that of a page, unchanged, got ${show(resume)}`);
   };
-  const [, head, ranges = '', checksum, purged = '0', skipUpTo, untilMs] = RESUME.exec(resume) ?? fail();
-  const cursor = cursorOf(head) ?? fail();
+  const [, head, ranges = '', checksum, purged, skipUpTo, untilMs] = RESUME.exec(resume) ?? fail();
+  const cursor = BigInt(head ?? 0);
   const early: NumberRange[] = [];
-  let [last, total] = [cursor, 0n];
-  for (const range of ranges.split('.').slice(1)) {
+  let last = cursor;
+  let total = 0n;
+  for (const range of ranges === '' ? [] : ranges.split('.').slice(1)) {
     const [skipped = 0n, count = 0n] = range.split('-').map(BigInt);
     last += skipped + count;
     total += count;
@@ -126,7 +127,7 @@ function parseResume(resume: string): Position {
   }
   if (last > SEQ_MAX || total > SENT_ROWS_MAX) fail();
   const skip = skipUpTo === undefined ? undefined : { upTo: cursorOf(skipUpTo) ?? fail(), untilMs: Number(untilMs) };
-  return { cursor, early, checksum, purged: cursorOf(purged) ?? fail(), skip, resume };
+  return { cursor, early, checksum, purged: purged === undefined ? 0n : (cursorOf(purged) ?? fail()), skip, resume };
 }
 
 function refusal(message: string): unknown {

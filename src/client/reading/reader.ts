@@ -240,14 +240,20 @@ export class Reader {
     return tracker;
   }
 
-  /** Asks the owner, and rejects with OUT_OF_RANGE if the cursor is above the counter. */
+  /** Only asks the owner. Pass the answer to ask() before it moves any cursor. */
+  askOnce(target: Target, terms: CallTerms): Promise<StabilityResult> {
+    return this.#options.ask(target, terms);
+  }
+
+  /** Asks the owner, unless the `first` answer is at hand. Rejects with OUT_OF_RANGE if the cursor is above the counter. */
   async ask(
     target: Target,
     after: bigint,
     terms: CallTerms,
+    first?: StabilityResult,
   ): Promise<{ readonly answer: StabilityResult; readonly tracker: StableTracker }> {
     const { clock, ask } = this.#options;
-    let answer = await ask(target, terms);
+    let answer = first ?? (await ask(target, terms));
     // A former owner with a faulty clock may not know the newest numbers, so only a STRICT answer rejects a cursor.
     if (answer.latest < after) answer = await ask(target, { ...terms, strict: true });
     if (answer.latest < after) throw cursorAheadError({ target, after, latest: answer.latest });
