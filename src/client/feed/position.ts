@@ -15,6 +15,7 @@ const RESUME = new RegExp(
     String.raw`(?:~([\da-f]{8})(?:~p(\d{1,19}))?(?:~s(\d{1,19})-(\d{1,15}))?)?$`,
 );
 const VOUCHED = /^r(\d{1,19})~v$/;
+const HEX = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, '0'));
 
 /** Until a time, a device's reads may begin above its early rows instead of at its cursor. */
 export interface Skip {
@@ -63,7 +64,9 @@ export function resumeAt(cursor: SeqLike | null | undefined): string {
 /** Returns eight hexadecimal digits that are the same in all libraries. Text counts as its UTF-8. */
 export function checksumOf(id: unknown): string {
   const bytes = ArrayBuffer.isView(id) ? (id as Uint8Array) : String(id);
-  return crc32(bytes).toString(16).padStart(8, '0');
+  const sum = crc32(bytes);
+  // toString(16) alone would take a fifth of an idle poll.
+  return `${HEX[sum >>> 24]}${HEX[(sum >>> 16) & 255]}${HEX[(sum >>> 8) & 255]}${HEX[sum & 255]}`;
 }
 
 /** Parses what a device has passed to a feed. Throws INVALID_ARGUMENT, or OUT_OF_RANGE for another id's `resume`. */
@@ -81,8 +84,8 @@ export function parseDevicePosition(given: unknown, feed: { checksum: string; ea
 
 /** Throws INVALID_ARGUMENT with the argument 'cursor' unless the value is a number, a `resume` or absent. */
 export function parsePosition(given: unknown): Position {
-  const number = isResumeText(given) ? VOUCHED.exec(given)?.[1] : (given ?? 0n);
-  if (number === undefined) return parseResume(given as string);
+  const number = isResumeText(given) ? given.endsWith('v') && VOUCHED.exec(given)?.[1] : (given ?? 0n);
+  if (isResumeText(given) && !number) return parseResume(given);
   try {
     return { cursor: parseCursor(number, 'a cursor'), early: [], purged: 0n };
   } catch (error) {
