@@ -16,7 +16,7 @@ from ._errors import LateCommitError, SeqError, UsageError, or_valkey
 from ._feed.batch_poll import BatchPoll, Cursors
 from ._feed.grouped_follow import Group, GroupedFollow
 from ._feed.paging import Page
-from ._feed.poll import Poll
+from ._feed.poll import poll
 from ._feed.position import Cursor
 from ._feed.present import Present
 from ._feed.push import Push
@@ -366,7 +366,7 @@ class Feed:
 
     async def sync(self, id: Id, cursor: Cursor = None, wait_s: float = 0) -> Page:
         """Does `seqsvr.Feed.sync`, and also raises TIMEOUT if `read` runs too long."""
-        return await Poll(self._table, id, cursor, callers_context()).run(wait_s)
+        return await poll(self._table, id, cursor, wait_s)
 
     async def sync_many(self, cursors: Cursors) -> SyncManyResult:
         """Does `seqsvr.Feed.sync_many`. An id also fails with TIMEOUT if `read` runs too long."""

@@ -18,7 +18,7 @@ from .._callbacks import check_callback
 from .._context import callers_context
 from .._errors import ArgumentError, SeqError, checking
 from .._feed.paging import Page
-from .._feed.poll import Poll
+from .._feed.poll import poll
 from .._feed.present import Present
 from .._feed.table import Id, Table, encode_id
 
@@ -189,18 +189,17 @@ class Exchange:
             return None
         resume = self._resume.removesuffix(suffix)
         try:
-            poll = Poll(self._table, self._access.id, resume, callers_context())
-            return await poll.run(self._wait_s)
+            return await poll(self._table, self._access.id, resume, self._wait_s)
         except SeqError as error:
             if error.argument == "cursor":
                 return None
             raise
 
     async def _begin(self) -> Page:
-        terms = self._table, self._access.id, None, callers_context()
-        if self._starts_at_present:
-            return Page(rows=[], cursor="0", resume=await Present(*terms).run(), more=False)
-        return await Poll(*terms).run(0)
+        if not self._starts_at_present:
+            return await poll(self._table, self._access.id, None, 0)
+        resume = await Present(self._table, self._access.id, None, callers_context()).run()
+        return Page(rows=[], cursor="0", resume=resume, more=False)
 
     def _note_failure(self, error: Exception) -> int:
         """Returns 500 for a mistake of the application, and 503 for what may pass by itself."""

@@ -15,7 +15,7 @@ from .._transport.blocking_io import run
 from .batch_poll import BatchPoll, Cursors
 from .grouped_follow import Group, GroupedFollow
 from .paging import Page
-from .poll import Poll
+from .poll import poll
 from .position import Cursor
 from .present import Present
 from .push import Push
@@ -53,7 +53,7 @@ class Feed:
         could not start within the feed's `timeout_s` or too many have never returned, and TIMEOUT
         if `raise_marks` or a shared read ran longer.
         """
-        return run(Poll(self._table, id, cursor, callers_context()).run(wait_s))
+        return run(poll(self._table, id, cursor, wait_s))
 
     def sync_many(self, cursors: Cursors) -> SyncManyResult:
         """Does `sync` without a wait for up to 10,000 ids, given as a mapping or as pairs.

@@ -16,9 +16,13 @@ class CounterCheck:
     def __init__(self) -> None:
         self._sample_at = -math.inf
 
+    @property
+    def is_due(self) -> bool:
+        return time.monotonic() >= self._sample_at
+
     def take_sample(self) -> bool:
         """Tells whether this idle poll must read, so that rows above their counter are seen."""
-        if is_due := time.monotonic() >= self._sample_at:
+        if is_due := self.is_due:
             self._sample_at = time.monotonic() + SAMPLE_EVERY_S
         return is_due
 

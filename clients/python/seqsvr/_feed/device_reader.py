@@ -23,13 +23,14 @@ from .._errors import (
 )
 from .._scope import current_scope
 from .._subscriptions import Subscriber
+from .._transport.commands import Counter
 from .._waiting import Latch
 from .counter_check import row_above_error
 from .gaps import skip_end_ms
 from .marks import Marks
 from .owners import Question
 from .paging import Page, Paging
-from .position import Cursor, Skip, restart_error
+from .position import Cursor, Position, Skip, restart_error
 from .reads import Read
 from .runtime import Job, Outcome, Runtime, Wait
 from .scan import Groups, Scan
@@ -62,11 +63,18 @@ class DeviceReader:
 
     _unshared_mode = ReadMode.IN_REQUEST
 
-    def __init__(self, table: Table, id: Id, cursor: Cursor, context: Context) -> None:
+    def __init__(
+        self,
+        table: Table,
+        id: Id,
+        cursor: Cursor,
+        context: Context,
+        parsed: tuple[str, Counter, Position] | None = None,
+    ) -> None:
         self.runtime = table.get_runtime()
         self._table = table
         self.id = copy_id(id) if table.shared else id
-        self._key, self._counter, self._position = table.parse(id, cursor)
+        self._key, self._counter, self._position = parsed or table.parse(id, cursor)
         self._context = context
         may_block = self._unshared_mode is ReadMode.IN_REQUEST and not table.can_await
         self._runs_on = RunsOn.CALLER if may_block else RunsOn.RUNTIME

@@ -4,23 +4,41 @@ import time
 from functools import partial
 
 from .. import _django
+from .._context import callers_context
 from .._errors import checking
-from .device_reader import DeviceReader, ReadMode, RunsOn
+from .device_reader import DeviceReader, ReadMode, RunsOn, check_caller
 from .paging import Page
-from .table import check_seconds
+from .position import Cursor, resume_of
+from .table import Id, Table, check_seconds, copy_id
 
 HOLD_BACK_S = 1
 """A sync holds an unmoved cursor back, because the device would ask again immediately."""
 
 
+async def poll(table: Table, id: Id, cursor: Cursor, wait_s: float) -> Page:
+    """Most polls find nothing new, so one gets a reader only if the owner's answer calls for it."""
+    context = callers_context()
+    id = copy_id(id) if table.shared else id
+    parsed = _, counter, position = table.parse(id, cursor)
+    check_seconds("wait_s", wait_s, least=0)
+    is_test = await check_caller(table.get_runtime(), context)
+    table.check_open()
+    started_at = time.monotonic()
+    with checking("id"):
+        answer = await table.owners.ask(counter, position.cursor)
+    # A new device and a sample read anyway, in case their rows are above the counter.
+    if not wait_s and answer.latest == position.cursor > 0 and not table.check.is_due:
+        table.check_open()
+        return Page(rows=[], cursor=str(position.cursor), resume=resume_of(position), more=False)
+    reader = Poll(table, id, cursor, context, parsed)
+    if is_test:
+        reader.stay_in_test()
+    reader.note_answer(answer)
+    return await reader.run(started_at, wait_s)
+
+
 class Poll(DeviceReader):
-    async def run(self, wait_s: float) -> Page:
-        check_seconds("wait_s", wait_s, least=0)
-        await self.check_caller()
-        self._table.check_open()
-        started_at = time.monotonic()
-        with checking("id"):
-            self.note_answer(await self._table.owners.ask(*self.question))
+    async def run(self, started_at: float, wait_s: float) -> Page:
         try:
             page = await self._read_or_wait(started_at, wait_s)
             if page.more and not self._is_progress(page):
