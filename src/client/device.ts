@@ -7,6 +7,7 @@ const GRACE_S = 15;
 const GRACES_MAX = 8;
 const BACKOFF_BASE_MS = 500;
 const BACKOFF_MAX_MS = 10_000;
+const START = '&start=present';
 /** Proxies answer with these although the request is valid. */
 const PASSING_STATUSES = [408, 429];
 
@@ -30,8 +31,11 @@ export interface DeviceOptions<Row> {
   readonly resume?: string | null | undefined;
   /** Gets each page before the loop does, and replaces `resume`. */
   readonly copy?: Copy<Row> | undefined;
-  /** With 'present', a reset brings no old rows. Load what the device shows after each page with `reset`. */
-  readonly start?: 'present' | undefined;
+  /**
+   * Starts the device at the present. This is called at each reset, and its result becomes the rows of that page, in
+   * place of all old rows. If it fails, it is retried like a request.
+   */
+  readonly history?: (() => Promise<Row[]>) | undefined;
   /** Is called before each request, so that it can return a fresh token. */
   readonly headers?: (() => Record<string, string> | Promise<Record<string, string>>) | undefined;
   /** As for fetch(). Use 'include' to send cookies to another origin. */
@@ -42,13 +46,13 @@ export interface DeviceOptions<Row> {
   readonly onRetry?: ((error: unknown) => void) | undefined;
 }
 
-/** An answer with a status other than 200. follow() throws it only for a final refusal, such as 401, 403 or 404. */
+/** The endpoint's final refusal, such as 401, 403 or 404. */
 export class SyncRefused extends Error {
   override readonly name = 'SyncRefused';
   readonly status: number;
 
   constructor(status: number) {
-    super(`the sync endpoint answered with the status ${status}`);
+    super(`the sync endpoint refused with the status ${status}`);
     this.status = status;
   }
 }
@@ -56,18 +60,20 @@ export class SyncRefused extends Error {
 /**
  * Yields the pages of an endpoint by long polling, the first one at once and then at least one every 20 s. It retries
  * outages forever, at most 10 s apart. Throws SyncRefused for a status from 400 to 499 except 408 and 429, and a
- * TypeError for an invalid URL.
+ * TypeError for an invalid URL or option.
  */
 export async function* follow<Row = Record<string, unknown>>(
   url: string | URL,
   options: DeviceOptions<Row> = {},
 ): AsyncGenerator<SyncPage<Row>, void> {
-  const { copy, start, signal, onRetry } = options;
+  const { copy, headers, history, signal, onRetry } = options;
+  for (const given of [headers, history, onRetry])
+    if (given && typeof given !== 'function') throw new TypeError('headers, history and onRetry must be functions');
   const base = new Request(url).url.replace(/#.*/, '');
   let resume = options.resume ?? undefined;
   for (let failures = 0, silences = 0, wait = 0; !signal?.aborted;) {
     const after = copy ? copy.resume : resume;
-    const query = `wait=${wait}${after ? `&resume=${encodeURIComponent(after)}` : ''}${start ? `&start=${start}` : ''}`;
+    const query = `wait=${wait}${after ? `&resume=${encodeURIComponent(after)}` : ''}${history ? START : ''}`;
     const attempt = timerOf(1_000 * (wait + GRACE_S * Math.min(silences + 1, GRACES_MAX)), signal);
     let page: SyncPage<Row>;
     try {
@@ -75,7 +81,7 @@ export async function* follow<Row = Record<string, unknown>>(
       page = { ...(await Promise.race([fetched, attempt.ended.then(failSilent)])), after };
     } catch (error) {
       if (signal?.aborted) return;
-      if (error instanceof SyncRefused && isFinal(error.status)) throw error;
+      if (error instanceof SyncRefused) throw error;
       onRetry?.(error);
       silences = attempt.signal.aborted ? silences + 1 : 0;
       wait = 0;
@@ -113,10 +119,12 @@ export class Copy<Row = Record<string, unknown>> {
   #rows: Map<unknown, Row>;
   #resume: string | undefined;
 
-  constructor({ idOf, isDeleted, saved }: CopyOptions<Row> = {}) {
+  /** Throws a TypeError for an unknown option, or if `saved` is not what toJSON() returns. */
+  constructor({ idOf, isDeleted, saved, ...others }: CopyOptions<Row> = {}) {
+    for (const name in others) throw new TypeError(`a Copy takes idOf, isDeleted and saved, got ${name}`);
     this.#idOf = idOf ?? ((row) => (row as { id?: unknown }).id);
     this.#isDeleted = isDeleted ?? ((row) => (row as { deleted?: unknown }).deleted === true);
-    this.#rows = new Map(this.#entriesOf(saved?.rows ?? []));
+    this.#rows = new Map(this.#entriesOf(saved ? listOf(saved.rows, 'saved, which is parsed JSON,') : []));
     this.#resume = saved?.resume;
   }
 
@@ -148,12 +156,12 @@ export class Copy<Row = Record<string, unknown>> {
   }
 
   /**
-   * Adds the old rows that `load` fetches, unless the copy has them or their tombstones. Returns false, and adds none,
+   * Adds older rows that `load` fetches, unless the copy has them or their tombstones. Returns false, and adds none,
    * if a reset has come meanwhile.
    */
   async addHistory(load: () => Promise<Row[]>): Promise<boolean> {
     const rows = this.#rows;
-    for (const [id, row] of this.#entriesOf(await load())) if (!rows.has(id)) rows.set(id, row);
+    for (const [id, row] of this.#entriesOf(listOf(await load(), 'load'))) if (!rows.has(id)) rows.set(id, row);
     return rows === this.#rows;
   }
 
@@ -172,16 +180,24 @@ export class Copy<Row = Record<string, unknown>> {
 
 async function fetchPage<Row>(
   url: string,
-  { headers, credentials = 'same-origin' }: DeviceOptions<Row>,
+  { headers, history, credentials = 'same-origin' }: DeviceOptions<Row>,
   signal: AbortSignal,
 ): Promise<SyncPage<Row>> {
   // With its cache, Chromium makes the same request of a second tab wait for that of the first.
   const init = { headers: (await headers?.()) ?? {}, credentials, signal, cache: 'no-store' } as const;
   const response = await fetch(url, init);
-  if (!response.ok) throw new SyncRefused(response.status);
+  const { ok, status } = response;
+  if (!ok) throw isFinal(status) ? new SyncRefused(status) : new Error(`the sync failed with the status ${status}`);
   const page = (await response.json()) as SyncPage<Row>;
-  if (Array.isArray(page.rows) && typeof page.resume === 'string') return page;
-  throw new TypeError('the sync endpoint answered with something other than a page');
+  if (!Array.isArray(page.rows) || typeof page.resume !== 'string')
+    throw new TypeError('the sync endpoint answered with something other than a page');
+  // The history is loaded AFTER the present was fixed, and reaches the device together with its `resume`.
+  return page.reset && history ? { ...page, rows: listOf(await history(), 'history') } : page;
+}
+
+function listOf<Row>(rows: Row[], what: string): Row[] {
+  if (Array.isArray(rows)) return rows;
+  throw new TypeError(`${what} must give an array of rows, got ${typeof rows}`);
 }
 
 function isFinal(status: number): boolean {

@@ -255,7 +255,11 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
     await untilTrue(() => recipes.client.underWay['subscriptions'] === 1);
     expect(recipes.primary.idleCount, 'no transaction is open').to.equal(recipes.primary.totalCount);
     await insert('a');
-    expect(await synced).to.deep.include({ rows: [{ id: 'a', body: 'first' }], more: false, reset: false });
+    expect(await synced).to.deep.include({
+      rows: [{ id: 'a', body: 'first', deleted: false }],
+      more: false,
+      reset: false,
+    });
     const unnumbered = recipes.primary.query("UPDATE messages SET body = '' WHERE inbox = $1", [inbox]);
     expect(await errorOf(unnumbered)).to.include({ code: '40001' });
   });

@@ -208,7 +208,9 @@ def _is_savepoint(entered: object) -> bool:
         # An outermost transaction may have a name too, which only this private member reveals.
         return not getattr(entered, "_outer_transaction", False)
     if "sqlalchemy" in packages:
-        for it in entered, getattr(entered, "session", None), getattr(entered, "connection", None):
+        # An AsyncConnection raises if it is asked for its `connection`, so the order matters.
+        for name in None, "session", "connection":
+            it = getattr(entered, name, None) if name else entered
             if it is not None and hasattr(it, "in_nested_transaction"):
                 return bool(it.in_nested_transaction())
     return False

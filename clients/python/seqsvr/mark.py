@@ -105,7 +105,8 @@ def _dialect_of(connection: _Connection) -> str:
     for name in names:
         if name in _DIALECTS:
             return _DIALECTS[name]
-    raise TypeError(f"the mark needs a connection to PostgreSQL or MySQL, got one of {names[0]}")
+    rule = "a connection to PostgreSQL or MySQL, and no engine or pool"
+    raise TypeError(f"the mark needs {rule}, got one of {names[0]}")
 
 
 def _run(connection: _Connection, sql: str) -> list[Any]:

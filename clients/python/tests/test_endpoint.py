@@ -48,6 +48,7 @@ async def test_page_has_text_for_dates_and_decimals_and_the_suffix_of_all_librar
     ("access", "row", "status"),
     [
         (None, 1, 403),
+        (False, 1, 403),
         (True, 1, 500),
         (seqsvr.Access("", "a"), 1, 500),
         (seqsvr.Access(object(), "a"), 1, 500),

@@ -34,8 +34,10 @@ export function checkEndpointOptions<Row, Given, Granted>(options: EndpointOptio
 }
 
 /** Throws INVALID_ARGUMENT unless the result of `authorize` names a user. The feed checks the id. */
-export function checkAccess({ user, version = '' }: Access<unknown>): void {
+export function checkAccess(access: Access<unknown>): void {
+  const { user, version = '' } = access;
+  if (typeof access !== 'object') throw invalid(`authorize must return { user, id } or undefined, got ${show(access)}`);
   if (!NAME_TYPES.has(typeof user) || user === '')
-    throw invalid(`authorize must return { user, id } or undefined, got the user ${show(user)}`);
+    throw invalid(`the user that authorize returns must be a name or a number, got ${show(user)}`);
   if (!NAME_TYPES.has(typeof version)) throw invalid(`a version must be a string or a number, got ${show(version)}`);
 }

@@ -1,6 +1,6 @@
 // The text of the protocol in docs/sync-protocol.md.
 import { crc32 } from 'node:zlib';
-import { invalid, SeqError, show } from '../../base/errors.ts';
+import { invalid, SeqError } from '../../base/errors.ts';
 import type { Access } from './options.ts';
 
 const WAIT_DEFAULT_S = 20;
@@ -60,7 +60,8 @@ export function suffixOf({ user, id, version = '' }: Access<unknown>): string {
 /** Throws INVALID_ARGUMENT for a row that JSON cannot hold. */
 export function jsonOf(page: DevicePage): string {
   const wrong = page.rows.findIndex((row) => row === undefined || row instanceof Promise);
-  if (wrong >= 0) throw invalid(`toJson must return a value at once, got ${show(page.rows[wrong])}`);
+  if (wrong >= 0)
+    throw invalid(`toJson must return a value at once, got ${page.rows[wrong] ? 'a promise' : 'undefined'}`);
   return JSON.stringify(page, (_, value: unknown) => (typeof value === 'bigint' ? String(value) : value));
 }
 

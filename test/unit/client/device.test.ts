@@ -106,6 +106,29 @@ describe('client/device', () => {
       }
     });
 
+    it('takes a reset at the present only together with its history, so that a failed load loses nothing', async () => {
+      const loads = [() => Promise.reject(new Error('offline')), async () => ({ error: 1 }), async () => [{ id: 'a' }]];
+      const copy = new Copy();
+      answers = [pageOf('r1', [], true), pageOf('r2', [], true), pageOf('r3', [], true), pageOf('r4', [{ id: 'b' }])];
+      const pages = follow(URL, { copy, history: () => loads.shift()!() as never });
+      await settled(pages.next().then(() => pages.next()));
+      expect(copy.toJSON()).to.deep.equal({ resume: 'r4', rows: [{ id: 'a' }, { id: 'b' }] });
+      expect(requests.slice(2).map(({ query }) => query)).to.deep.equal([
+        '?wait=0&start=present',
+        '?wait=20&resume=r3&start=present',
+      ]);
+    });
+
+    it('names a wrong option at once', async () => {
+      expect(
+        await follow(URL, { headers: {} as never })
+          .next()
+          .catch(String),
+      ).to.include('must be functions');
+      expect(() => new Copy({ saved: '{"rows":[]}' as never })).to.throw('saved, which is parsed JSON');
+      expect(() => new Copy({ rows: [] } as never)).to.throw('got rows');
+    });
+
     it('asks again if another writer has moved its copy during the request', async () => {
       const copy = new Copy<object>({ saved: { resume: 'r1', rows: [] } });
       answers = [pageOf('r2', [{ id: 'stale' }]), pageOf('r8', [{ id: 'b' }])];

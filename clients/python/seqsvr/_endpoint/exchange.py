@@ -16,7 +16,7 @@ from uuid import UUID
 from .. import _django, _flask
 from .._callbacks import check_callback
 from .._context import callers_context
-from .._errors import ArgumentError, SeqError, checking
+from .._errors import ArgumentError, SeqError, UsageError, checking
 from .._feed.paging import Page
 from .._feed.poll import poll
 from .._feed.present import Present
@@ -62,6 +62,8 @@ class Rules:
 
     def __post_init__(self) -> None:
         check_callback("authorize", self.authorize, can_await=self.table.can_await)
+        if inspect.iscoroutinefunction(self.to_json):
+            raise UsageError("to_json must not be async: let read or authorize load what it needs")
         check_callback("to_json", self.to_json)
 
 
@@ -145,7 +147,7 @@ class Exchange:
                 access = await asyncio.wait_for(access, self._table.timeout_s)
         finally:
             await self._release_connections()
-        if access is None:
+        if not access:
             return None
         if not isinstance(access, Access) or not _is_name(access.user) or access.user == "":
             raise ArgumentError(f"authorize must return an Access with a user, got {access!r:.80}")
