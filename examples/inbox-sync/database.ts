@@ -1,4 +1,4 @@
-import type { Pool, PoolClient } from 'pg';
+import type { Pool, PoolClient, QueryResult } from 'pg';
 import { RolledBack } from 'seqsvr/client';
 import { protect } from 'seqsvr/mark';
 
@@ -109,11 +109,11 @@ export async function openPostgres(
     ...(hasMark && { raiseMarks: async (batch: string) => (await pool.query(RAISE_MARKS, [batch])).rows[0].marks }),
     async inboxOf(uid) {
       // This example registers and trusts everyone. Check the request's session here.
-      const { rows } = await inTransaction(pool, async (db) => {
-        await db.query('INSERT INTO inbox_users (uid) VALUES ($1) ON CONFLICT DO NOTHING', [uid]);
-        return db.query('SELECT uid FROM inbox_users WHERE uid = $1 AND is_active', [uid]);
-      });
-      return rows[0] && BigInt(rows[0].uid);
+      // Every stream asks for every page, so this is one round trip. A bigint is safe in SQL.
+      const results: unknown = await pool.query(`SET LOCAL statement_timeout = ${QUERY_TIMEOUT_MS};
+        INSERT INTO inbox_users (uid) VALUES (${uid}) ON CONFLICT DO NOTHING;
+        SELECT FROM inbox_users WHERE uid = ${uid} AND is_active`);
+      return (results as QueryResult[]).at(-1)?.rowCount === 1 ? uid : undefined;
     },
     put: (draft, to) => inTransaction(pool, (db) => apply(db, draft, to).catch(explain)),
     async read(uid, { after, limit }) {

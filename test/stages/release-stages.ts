@@ -93,7 +93,7 @@ const CLIENTS: Stage = {
   // It builds with Maven.
   serial: timed(clientsJob, { clients: 3.3 }),
   waiting: waiting(clientsJob, {
-    'services --except vanishes': [16, 0.9],
+    'services --except vanishes': [38, 0.7],
     'feed --only Python': [8.5, 0.4],
     'feed --only Java': [8, 0.4],
     'feed --only Go': [4, 0.4],

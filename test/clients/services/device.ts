@@ -12,6 +12,7 @@ export class Device {
   readonly arrivals: string[] = [];
   resume = '';
   resetCount = 0;
+  receivedAtMs = 0;
   readonly #running: RunningService;
   readonly #user: string;
 
@@ -56,6 +57,7 @@ export class Device {
       else this.messages.set(id, body);
     }
     this.resume = page.resume;
+    this.receivedAtMs = performance.now();
     this.resetCount += Number(page.reset);
   }
 }

@@ -5,7 +5,7 @@ import { purge } from '../../harness/processes/mark-database.ts';
 import { scaled } from '../../harness/slowdown.ts';
 import { pause, until } from '../../harness/until.ts';
 import { violation } from '../../harness/violation.ts';
-import { Device, keepStreaming } from './device.ts';
+import { Device, keepStreaming, type Stream } from './device.ts';
 import { type Call, syncPath } from './routes.ts';
 import type { RunningService } from './running-service.ts';
 
@@ -17,6 +17,7 @@ const GONE_LIMIT_MS = 75_000;
 const QUERY_LIMIT_MS = 15_000;
 const CATCH_UP_LIMIT_MS = scaled(60_000);
 const CHANNEL_DEVICE_COUNT = 200;
+const CHANNEL_STREAM_COUNT = 2_000;
 const WAITING_DEVICE_COUNT = 1_000;
 /** The largest pools are those of Django's two workers, with 20 connections each. */
 const POOLED_CONNECTIONS_MAX = 40;
@@ -324,6 +325,39 @@ const STREAMING: Scenarios = {
     ).finally(() => done.abort());
     await streaming;
     await expectEqual(running, user, [device]);
+  },
+
+  async 'delivers a message to 2,000 streams with a few reads'({ running, user }) {
+    const devices = times(CHANNEL_STREAM_COUNT, () => new Device(running, user));
+    const streams: Stream[] = [];
+    try {
+      for (const [at, device] of devices.entries()) {
+        streams.push(device.connect());
+        if (at % 100 === 99)
+          await until('the streams are open', CATCH_UP_LIMIT_MS, () => device.resetCount || undefined);
+      }
+      const rounds = [];
+      for (let round = 0; round < 9; round++) {
+        await pause(500);
+        const [id, packetsBefore, sentAtMs] = [`message-${round}`, running.packetCount, performance.now()];
+        const reads = running.countAnswersWith(id);
+        await running.succeed(running.routes.send(user, id, 'hello'));
+        await until(
+          'it has arrived',
+          CATCH_UP_LIMIT_MS,
+          () => devices.every(({ messages }) => messages.has(id)) || undefined,
+        );
+        const ms = Math.round(Math.max(...devices.map(({ receivedAtMs }) => receivedAtMs)) - sentAtMs);
+        rounds.push({ ms, reads: reads.count, packets: running.packetCount - packetsBefore });
+      }
+      const median = rounds.sort((one, other) => one.ms - other.ms)[rounds.length >> 1]!;
+      console.log(
+        `        ${median.ms} ms to the last stream, ${median.reads} reads, ${median.packets} packets to the database`,
+      );
+      expect(median.reads).to.be.within(1, CHANNEL_STREAM_COUNT / 10);
+    } finally {
+      for (const stream of streams) stream.close();
+    }
   },
 
   async 'sends heartbeats on a quiet stream, and ends it when its device has gone'({ running, watchCount }) {
