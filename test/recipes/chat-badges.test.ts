@@ -174,7 +174,7 @@ describe('the channels and badges of the chat example', function () {
       for (const channel of CHANNELS) await call('PUT', `/channels/${channel}/subscribers/${user}`);
     }
     const blocks = blocksOf(readFileSync(join(EXAMPLE, 'README.md'), 'utf8'));
-    await database.shell(blocks.find(({ text }) => text.startsWith('psql'))!.text);
+    await database.shell(blocks.find(({ text }) => text.startsWith('psql'))!.text, { cwd: EXAMPLE });
   });
 
   after(async () => {

@@ -68,7 +68,7 @@ describe('the recipes of docs/messenger.md', function () {
     cleanUps.push(() => database[Symbol.asyncDispose]());
     const textOf = (language: string): string => BLOCKS.find((block) => block.language === language)!.text;
     await database.admin.query(textOf('sql'));
-    await database.shell(textOf('sh').replace('examples/', `${projectRoot}/examples/`));
+    await database.shell(textOf('sh').replace('examples/', `${projectRoot}/examples/`), { cwd: projectRoot });
     const [scratch, port] = [temporaryFolder({ isInProject: true }), await freeServePort()];
     startNode = () => {
       node = new ServedNode(['serve', '--data', scratch, '--port', String(port)]);

@@ -6,7 +6,7 @@ import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import pg, { type Pool, type PoolClient } from 'pg';
-import type { Feed, Page, RowsRequest, SeqClient, SyncEndpoint } from '../../src/client/client.ts';
+import { type Feed, type Page, resumeAt, type RowsRequest, type SeqClient, type SyncEndpoint } from '../../src/client/client.ts';
 import { MemorySeqServer } from '../../src/client/testing.ts';
 import { blocksOf } from '../harness/blocks.ts';
 import { findProgram } from '../harness/processes/find-program.ts';
@@ -207,6 +207,8 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
       };
       return recipes.edit({ query } as Database, inbox, 'a', 'later');
     });
+    // The early row would come again when the cursor passes the gap, which takes an hour here.
+    resume = resumeAt(cursors.at(-1));
     await read();
     expectMessages({ a: 'later' });
     const { rows } = await recipes.primary.query('SELECT seq FROM messages WHERE inbox = $1', [inbox]);

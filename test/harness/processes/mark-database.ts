@@ -75,14 +75,14 @@ export class Database {
   }
 
   /** Runs shell commands as they appear in the manual, with this database in place of `chat`. */
-  async shell(commands: string, { sql = '', user = this.address.user } = {}): Promise<string> {
+  async shell(commands: string, { sql = '', user = this.address.user, cwd = MARK_FOLDER } = {}): Promise<string> {
     const login = this.isPostgres ? `--username=${user}` : `--user=${user}`;
     const quoted = (words: readonly string[]) =>
       [...words, login, this.address.database].map((word) => `'${word}'`).join(' ');
     const [client, dump] = this.isPostgres ? ['psql', 'pg_dump'] : ['mysql', 'mysqldump'];
     const alias = `${client}() { shift; ${quoted(this.server.client)} "$@"; }
       ${dump}() { shift; ${quoted(this.#dumpCommand())} "$@"; }`;
-    return run(['bash', '-eo', 'pipefail', '-c', `${alias}\n${commands}`], { cwd: MARK_FOLDER, env: { SQL: sql } });
+    return run(['bash', '-eo', 'pipefail', '-c', `${alias}\n${commands}`], { cwd, env: { SQL: sql } });
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

@@ -1,5 +1,7 @@
 package seqsvr;
 
+import static java.lang.System.Logger.Level.DEBUG;
+
 import jakarta.servlet.AsyncContext;
 import jakarta.servlet.AsyncEvent;
 import jakarta.servlet.AsyncListener;
@@ -96,7 +98,7 @@ public final class SyncServlet<Id, Row> extends HttpServlet {
               try {
                 serve.run();
               } finally {
-                if (exchange.end()) async.complete();
+                if (exchange.end()) complete(async);
               }
             });
     async.addListener(
@@ -104,6 +106,15 @@ public final class SyncServlet<Id, Row> extends HttpServlet {
           if (exchange.end()) thread.interrupt();
         }));
     thread.start();
+  }
+
+  private static void complete(AsyncContext async) {
+    try {
+      async.complete();
+    } catch (IllegalStateException ended) {
+      // A failed write reaches both the request's thread and the container.
+      SeqClient.LOG.log(DEBUG, "a request has ended already", ended);
+    }
   }
 
   /** The container ends a request by itself once its device has gone. */
@@ -116,7 +127,7 @@ public final class SyncServlet<Id, Row> extends HttpServlet {
     @Override
     public void onError(AsyncEvent event) {
       end.run();
-      event.getAsyncContext().complete();
+      complete(event.getAsyncContext());
     }
 
     @Override
