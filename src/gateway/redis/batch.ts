@@ -12,7 +12,7 @@ import { Words } from './words.ts';
 
 export const BATCH_CALLS_MAX = 1_000;
 /** The words of all calls together. They bound the counters that one turn of the event loop has to serve. */
-export const BATCH_WORDS_MAX = 8_192;
+export const BATCH_WORDS_MAX = 16_384;
 
 /** Neither byte occurs in UTF-8, so no key needs an escape. */
 const [WORD_END, CALL_END] = [0xfe, 0xff];
