@@ -15,39 +15,27 @@ import (
 var notSeqsvr = regexp.MustCompile(
 	`^(NOAUTH|NOPERM|WRONGPASS|DENIED|ERR AUTH) |(?i:not supported|unsupported|not implemented|unknown command)`)
 
-// send finishes the requests that get a reply on a connection that INFO has identified. Its error applies to the others.
-func (n *nodes) send(batch []*request, via processor, isChecked bool) (err error) {
-	r := batch[0]
-	ctx, it := r.ctx, r.route.node
+// send returns the reply to a batch, from a connection that INFO has identified.
+func (n *nodes) send(b *batch, via processor, isChecked bool) (reply any, err error) {
+	ctx, it := b.context(), b.route.node
 	if err := it.recovery.admit(); err != nil {
-		return err
+		return nil, err
 	}
 	defer func() {
 		if it.recovery.note(err); isBroken(err) {
 			it.recovery.closeIdle(it.redis)
 		}
 	}()
-	if len(batch) > 1 {
-		var stop context.CancelFunc
-		ctx, stop = contextOf(batch)
-		defer stop()
+	if err := n.confirm(ctx, b.route, via); err != nil {
+		return nil, err
 	}
-	if err := n.confirm(ctx, r.route, via); err != nil {
-		return err
+	cmd := sentOnce{b.command(ctx)}
+	if isChecked {
+		err = via.Process(ctx, cmd)
+	} else {
+		_, err = n.check(ctx, it, via, cmd)
 	}
-	switch {
-	case len(batch) > 1:
-		return n.sendPipeline(ctx, batch, via, isChecked)
-	case isChecked:
-		err = via.Process(ctx, sentOnce{r.cmd})
-	default:
-		_, err = n.check(ctx, it, via, r.cmd)
-		err = cmp.Or(err, r.cmd.Err())
-	}
-	if err == nil {
-		r.finish(r.cmd.Val(), nil)
-	}
-	return err
+	return cmd.Val(), cmp.Or(err, cmd.Err())
 }
 
 // confirm sends INFO alone unless the node's last check has passed, so that a wrong server gets no other command.
@@ -98,8 +86,6 @@ func (n *nodes) newInfo(ctx context.Context, it *node) *infoCmd {
 }
 
 func (*infoCmd) NoRetry() bool { return true }
-
-func (c *infoCmd) hasPassed() bool { return c.isJudged && c.verdict == nil && c.Err() == nil }
 
 // errorAfter takes the error of the command's pipeline, and returns why its other replies must be discarded, or nil.
 func (c *infoCmd) errorAfter(pipelineErr error) error {

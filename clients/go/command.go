@@ -24,49 +24,63 @@ const (
 )
 
 type command struct {
-	args []any
+	words []string
 	// limit covers connecting and all resends.
 	limit time.Duration
 }
 
 func (cmd command) lane() lane {
-	return lane{isReader: cmd.args[0] == "SEQ.STABLE"}
-}
-
-func (c *Client) doOn(ctx context.Context, verb string, counter Counter, args ...any) *redis.Cmd {
-	if err := counter.check(); err != nil {
-		return redis.NewCmdResult(nil, err)
+	if cmd.words[0] == "SEQ.STABLE" {
+		return readersLane
 	}
-	return c.do(ctx, command{args: append([]any{verb, counter.kind, counter.name}, args...), limit: resendFor})
+	return writersLane
 }
 
-// do sends a command until it has a final answer. Every command of seqsvr is safe to repeat.
+// number sends a command on one counter, whose reply is a number.
+func (c *Client) number(ctx context.Context, verb string, counter Counter, args ...string) (int64, error) {
+	if err := counter.check(); err != nil {
+		return 0, err
+	}
+	reply, err := c.exchange(ctx, command{append([]string{verb, counter.kind, counter.name}, args...), resendFor})
+	text, _ := reply.(string)
+	if number, isValid := parseNumber(text); isValid || err != nil {
+		return number, err
+	}
+	return 0, unexpectedReply(verb, reply)
+}
+
+// do is exchange with the converters of go-redis.
 func (c *Client) do(ctx context.Context, cmd command) *redis.Cmd {
-	limited, stop := context.WithTimeout(ctx, cmd.limit)
-	defer stop()
+	return redis.NewCmdResult(c.exchange(ctx, cmd))
+}
+
+// exchange sends a command until it has a final answer. Every command of seqsvr is safe to repeat.
+func (c *Client) exchange(ctx context.Context, cmd command) (any, error) {
+	it := call{cmd.words, time.Now().Add(cmd.limit)}
 	var lastErr error
 	var wrongNode wrongNodeTimer
-	for in := cmd.lane(); limited.Err() == nil; in.isResend = true {
-		reply := c.attempt(limited, cmd, in)
-		if err := reply.Err(); wrongNode.expires(err) || (!isTransient(err) && !isWrongNode(err)) {
-			return reply
+	hasTime := func() bool { return ctx.Err() == nil && time.Until(it.end) > 0 }
+	for mayTry := ctx.Err() == nil; mayTry; mayTry = hasTime() {
+		reply, err := c.attempt(ctx, it, cmd.lane())
+		if err == nil || wrongNode.expires(err) || (!isTransient(err) && !isWrongNode(err)) {
+			return reply, err
 		}
 		pause := resendEvery
-		if lastErr == nil && isBroken(reply.Err()) {
+		if lastErr == nil && isBroken(err) {
 			pause = reconnectAfter
 		}
-		if limited.Err() == nil {
-			lastErr = reply.Err()
+		if hasTime() {
+			lastErr = err
 		}
-		sleep(limited, pause)
+		sleep(ctx, min(pause, time.Until(it.end)))
 	}
 	switch lastErr = c.nodes.explain(lastErr); {
 	case ctx.Err() == nil:
-		return redis.NewCmdResult(nil, cmp.Or(lastErr, os.ErrDeadlineExceeded))
+		return nil, cmp.Or(lastErr, os.ErrDeadlineExceeded)
 	case lastErr == nil:
-		return redis.NewCmdResult(nil, whyDone(ctx))
+		return nil, whyDone(ctx)
 	}
-	return redis.NewCmdResult(nil, withCode(Code(ctx.Err()), fmt.Errorf("%w, after: %w", whyDone(ctx), lastErr)))
+	return nil, withCode(Code(ctx.Err()), fmt.Errorf("%w, after: %w", whyDone(ctx), lastErr))
 }
 
 // wrongNodeTimer measures an unbroken series of final refusals.
@@ -82,40 +96,70 @@ func (t *wrongNodeTimer) expires(err error) bool {
 	return time.Since(t.since) >= wrongNodeFor
 }
 
-// attempt waits beside go-redis, which does not interrupt a handshake or a read when its context is cancelled, and by
-// default ignores a deadline there too. An abandoned attempt ends with its current read.
-func (c *Client) attempt(ctx context.Context, cmd command, in lane) *redis.Cmd {
+// attempt sends a call to the chosen node, and collects it there for as long as the node answers with a receipt.
+func (c *Client) attempt(ctx context.Context, it call, in lane) (any, error) {
 	route, err := c.nodes.current(ctx)
 	if err != nil {
-		return redis.NewCmdResult(nil, err)
+		return nil, err
 	}
 	if route.isBarred && c.follower.ctx.Err() == nil { // A closed client must report CLOSED instead.
 		c.nodes.noteError(route.node, route.err)
-		return redis.NewCmdResult(nil, route.err)
+		return nil, route.err
 	}
-	r := &request{
-		ctx: patientContext{ctx}, route: route, lane: in, cmd: redis.NewCmd(ctx, cmd.args...), done: make(chan struct{}),
-	}
-	c.nodes.submit(r)
-	for queue, moved := route.node.queue, route.chosen.Done(); ; moved = nil {
-		select {
-		case <-r.done:
-			if route.usable.Err() != nil {
-				return redis.NewCmdResult(nil, errAbandoned)
-			}
-			c.nodes.noteError(route.node, r.reply.Err())
-			return r.reply
-		case <-moved:
-			if queue.withdraw(r) {
-				return redis.NewCmdResult(nil, errAbandoned)
-			}
-		case <-route.usable.Done():
-			queue.withdraw(r)
-			return redis.NewCmdResult(nil, errAbandoned)
-		case <-ctx.Done():
-			queue.withdraw(r)
-			return redis.NewCmdResult(nil, ctx.Err())
+	for words, moved := it.words, route.chosen.Done(); ; moved, in = nil, receiptsLane {
+		b, at := route.node.queue.add(ctx, it, route, in)
+		if err := await(ctx, b, at, it.end, moved); err != nil {
+			return nil, err
 		}
+		if route.usable.Err() != nil {
+			return nil, errAbandoned
+		}
+		reply, receipt, err := b.resultAt(at)
+		if receipt == "" {
+			c.nodes.noteError(route.node, err)
+			return reply, err
+		}
+		// The node has answered, so the receipt needs no INFO in advance.
+		it.words, route.err = append([]string{receipt}, words...), nil
+	}
+}
+
+// await waits for a batch beside go-redis, which does not interrupt a handshake or a read when its context is cancelled,
+// and by default ignores a deadline there too. A call that has not been sent leaves when moved is closed.
+func await(ctx context.Context, b *batch, at int, end time.Time, moved <-chan struct{}) error {
+	switch {
+	case end.Before(b.slowAt):
+	case ctx.Done() == nil:
+		<-b.woken
+	default:
+		select {
+		case <-b.woken:
+		case <-ctx.Done():
+		}
+	}
+	select {
+	case <-b.done:
+		return nil
+	default:
+	}
+	for queue, expired := b.route.node.queue, time.After(time.Until(end)); ; moved = nil {
+		err := errAbandoned
+		select {
+		case <-b.done:
+			return nil
+		case <-moved:
+			if queue.withdraw(b, at) {
+				return err
+			}
+			continue
+		case <-b.route.usable.Done():
+		case <-expired:
+			err = os.ErrDeadlineExceeded
+		case <-ctx.Done():
+			err = ctx.Err()
+		}
+		queue.withdraw(b, at)
+		return err
 	}
 }
 
@@ -130,7 +174,7 @@ func (c *Client) deliver(ctx context.Context, cmd command, grace time.Duration) 
 	isDone := detach(ctx, grace, func(ctx context.Context) {
 		reply = c.do(ctx, cmd)
 		if reply.Err() != nil && !isWrongNode(reply.Err()) {
-			warn(fmt.Sprint(cmd.args[0], " failed, so readers may wait for the write timeout"), reply.Err())
+			warn(fmt.Sprint(cmd.words[0], " failed, so readers may wait for the write timeout"), reply.Err())
 		}
 	})
 	if !isDone {
@@ -141,6 +185,10 @@ func (c *Client) deliver(ctx context.Context, cmd command, grace time.Duration) 
 
 // detach waits for work until grace after the end of ctx, and then leaves it to the background.
 func detach(ctx context.Context, grace time.Duration, work func(context.Context)) (isDone bool) {
+	if ctx.Done() == nil {
+		work(ctx)
+		return true
+	}
 	working, finish := context.WithCancel(context.Background())
 	go func() {
 		defer finish()

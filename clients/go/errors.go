@@ -159,12 +159,16 @@ type codedError struct {
 func withCode(code string, err error) error { return &codedError{err, code} }
 func (e *codedError) Unwrap() error         { return e.error }
 
-// invalidError has the form of a node's reply, so that a caller need not know which side found its mistake.
-type invalidError string
+// replyError is a node's error for one call of a batch.
+type replyError string
 
-func invalid(format string, args ...any) error { return invalidError(fmt.Sprintf(format, args...)) }
-func (e invalidError) Error() string           { return "REFUSED INVALID_ARGUMENT: " + string(e) }
-func (invalidError) RedisError()               {}
+func (e replyError) Error() string { return string(e) }
+func (replyError) RedisError()     {}
+
+// invalid returns the form of a node's reply, so that a caller need not know which side found its mistake.
+func invalid(format string, args ...any) error {
+	return replyError("REFUSED INVALID_ARGUMENT: " + fmt.Sprintf(format, args...))
+}
 
 // wrongNodeError refuses the identity of a node. isFinal is false while another listed node may still come up.
 type wrongNodeError struct {

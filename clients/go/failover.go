@@ -52,7 +52,7 @@ func (config Config) NewFailover(options *redis.Options, addresses ...string) (*
 		rdb, checker := redis.NewClient(checked), newChecker(optionsFor(it.address, *options))
 		skipMaintenanceHandshake(rdb)
 		skipMaintenanceHandshake(checker)
-		it.connectThrough(rdb)
+		c.nodes.connectThrough(it, rdb)
 		owned = append(owned, it.redis, checker)
 		go c.nodes.monitor(c.follower.ctx, it, checker)
 	}

@@ -73,11 +73,12 @@ func lowestCursors(questions []question) (lowest []question, indexOf map[Counter
 
 // askTogether asks about different counters of one kind in one command, whose failure is the answer to each.
 func (o *owners) askTogether(ctx context.Context, questions []question) []answer {
-	args := append(make([]any, 0, 4+3*len(questions)), "SEQ.STABLE", "EARLY", "WITHRECENT", questions[0].counter.kind)
+	words := make([]string, 0, 4+3*len(questions))
+	words = append(words, "SEQ.STABLE", "EARLY", "WITHRECENT", questions[0].counter.kind)
 	for _, q := range questions {
-		args = append(args, q.counter.name, q.cursor, 0)
+		words = append(words, q.counter.name, decimal(q.cursor), "0")
 	}
-	return parseAnswers(o.client.do(ctx, command{args: args, limit: resendFor}), questions)
+	return parseAnswers(o.client.do(ctx, command{words: words, limit: resendFor}), questions)
 }
 
 // parseAnswers relies on the order of the rows, which is that of the questions. No owner holds the token 0, so with

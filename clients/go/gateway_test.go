@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -25,6 +26,7 @@ import (
 
 const (
 	writeTimeout    = 10 * time.Second
+	batchWait       = 50 * time.Millisecond
 	commandBytesMax = 1 << 20
 	loading         = "-LOADING UNAVAILABLE: no owner\r\n"
 )
@@ -52,6 +54,14 @@ type gateway struct {
 	roomCount int
 	// script, if set, replaces the rules for the commands of seqsvr. It runs under the lock.
 	script func(verb string, args []string) rule
+	// hasSlowOwners gives a receipt to a call with a delay above batchWait. Otherwise the node itself is slow.
+	hasSlowOwners bool
+	parked        map[string]parkedCall
+}
+
+type parkedCall struct {
+	rule
+	dueAt time.Time
 }
 
 // rule delays the reply to a command, and replaces it unless reply is empty.
@@ -66,7 +76,7 @@ func test(t *testing.T, body func(*testing.T, *gateway)) { testWith(t, redis.Opt
 
 func testWith(t *testing.T, options redis.Options, body func(*testing.T, *gateway)) {
 	inBubble(t, func(t *testing.T) {
-		g := &gateway{rules: map[string]rule{}}
+		g := &gateway{rules: map[string]rule{}, parked: map[string]parkedCall{}}
 		options.PoolSize, options.Addr, options.Dialer = cmp.Or(options.PoolSize, 1000), "127.0.0.1:0", g.dial
 		g.rdb = redis.NewClient(&options)
 		g.client = seqsvr.New(g.rdb)
@@ -149,6 +159,46 @@ func (g *gateway) dial(context.Context, string, string) (net.Conn, error) {
 func (g *gateway) answer(verb string, args []string) rule {
 	g.lock.Lock()
 	defer g.lock.Unlock()
+	if verb == "SEQ.BATCH" && g.rules[verb] == (rule{}) {
+		return g.answerBatch(args[0])
+	}
+	return g.answerCall(verb, args)
+}
+
+// answerBatch answers each call as a command. The slowest delays the reply, unless it has a slow owner.
+func (g *gateway) answerBatch(packed string) (all rule) {
+	calls := callsOf(packed)
+	all.reply = fmt.Sprintf("*%d\r\n", len(calls))
+	for _, words := range calls {
+		it, isParked := g.parked[words[0]]
+		if delete(g.parked, words[0]); !isParked {
+			it.rule = g.answerCall(words[0], words[1:])
+			it.dueAt = time.Now().Add(it.delay)
+		}
+		if it.delay = time.Until(it.dueAt); g.hasSlowOwners && it.delay > batchWait {
+			receipt := "?" + rand.Text()
+			g.parked[receipt] = it
+			it.rule = rule{batchWait, "+" + receipt + "\r\n"}
+		}
+		if all.delay = max(all.delay, it.delay); it.reply == hangingUp.reply || all.reply == hangingUp.reply {
+			all.reply = hangingUp.reply
+		} else if text, isError := strings.CutPrefix(it.reply, "-"); isError {
+			all.reply += "+!" + text
+		} else {
+			all.reply += it.reply
+		}
+	}
+	return all
+}
+
+func callsOf(packed string) (calls [][]string) {
+	for call := range strings.SplitSeq(strings.TrimSuffix(packed, "\xff"), "\xff") {
+		calls = append(calls, strings.Split(call, "\xfe"))
+	}
+	return calls
+}
+
+func (g *gateway) answerCall(verb string, args []string) rule {
 	g.log = append(g.log, verb+" "+strings.Join(args, " "))
 	it := g.rules[verb]
 	if len(args) > 0 {

@@ -101,12 +101,16 @@ func newNodes(cluster string, addresses ...string) *nodes {
 	return n
 }
 
-// current waits for the first health checks, or returns the error of ctx.
+// current waits for the first health checks, which take up to checkLimitMax, or returns the error of ctx.
 func (n *nodes) current(ctx context.Context) (route, error) {
 	select {
-	case <-n.started:
-	case <-ctx.Done():
-		return route{}, ctx.Err()
+	case <-n.started: // This costs no lock, unlike a wait for two channels.
+	default:
+		select {
+		case <-n.started:
+		case <-ctx.Done():
+			return route{}, ctx.Err()
+		}
 	}
 	n.lock.Lock()
 	defer n.lock.Unlock()

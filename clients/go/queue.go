@@ -1,94 +1,140 @@
 package seqsvr
 
 import (
-	"container/list"
+	"context"
 	"slices"
 	"sync"
+	"time"
 )
 
 const (
-	// Longer pipelines gain little, and would wake so many readers at once that a writer waits for the processor.
-	pipelineCommandsMax = 64
-	// A pipeline takes no further command at this size, so that its replies fit the buffers of a socket.
-	pipelineBytesMax = 16 << 10
-	// Beyond pipelineCommandsFree, a pipeline takes only its connection's part of a burst. A node forwards the commands
-	// of one connection on one counter one at a time, so a long pipeline would be slow while other connections idle.
-	pipelineCommandsFree = 16
+	// While a lane has eagerBatchesMax in flight, its next batch gathers calls until one ends, or for gatherFor.
+	// So a lone call never waits, and calls to a distant node do not wait for each other's round trips.
+	eagerBatchesMax = 2
+	gatherFor       = time.Millisecond
 	// writersShare says that readers leave one in so many connections to writers, and at least one if there are two.
 	writersShare = 4
+	// receiptsShare says that the calls of slow owners use one in so many connections, and at least one.
+	receiptsShare = 8
 )
 
-// lane groups the requests that wait together. A pipeline has requests of only one lane.
-type lane struct {
-	isReader bool
-	// A resent command goes alone. Its owner may be down, which would delay all replies behind its own.
-	isResend bool
+// lane groups the calls that may share a batch.
+type lane int
+
+const (
+	writersLane lane = iota
+	readersLane
+	// receiptsLane has the calls of slow owners, with which a node would hold new calls back.
+	receiptsLane
+	laneCount
+)
+
+type laneState struct {
+	// waiting has the batches without a sender, oldest first. Each has a caller, who leaves at its deadline.
+	waiting []*batch
+	// newest may take further calls, unless it is sealed.
+	newest *batch
+	// lastCount is the size of the last sealed batch, and so the likely one of the next.
+	lastCount int
+	// busyCount counts the batches that have a sender.
+	busyCount, busyMax int
 }
 
-// lanes lists all lanes in the order of their turns.
-var lanes = [...]lane{{}, {isReader: true}, {isResend: true}, {isReader: true, isResend: true}}
-
-// sendQueue gives the requests for one node to its senders. A request waits only while it may use no connection, and
-// at most until its caller's deadline. The lanes then take turns, so that neither readers nor writers starve.
+// sendQueue gathers the calls for one node into batches, and gives these to its senders. If all connections are busy,
+// the lanes take turns, so that neither readers nor writers starve.
 type sendQueue struct {
-	sendersMax, readersMax int
+	sendersMax int
+	// startSender must call nextOrExit until that returns nil.
+	startSender func(*batch)
 
-	lock sync.Mutex
-	// waiting and lastTurn are indexed like lanes.
-	waiting  [len(lanes)]list.List
-	lastTurn int
+	lock     sync.Mutex
+	states   [laneCount]laneState
+	lastTurn lane
 	// idle has the inbox of each sender that holds a connection and has no work.
-	idle []chan []*request
-	// readerCount counts the senders that are busy with readers' requests.
-	senderCount, readerCount int
+	idle        []chan *batch
+	senderCount int
 }
 
-func newSendQueue(sendersMax int) *sendQueue {
-	return &sendQueue{sendersMax: sendersMax, readersMax: max(1, sendersMax-max(1, sendersMax/writersShare))}
+func newSendQueue(sendersMax int, startSender func(*batch)) *sendQueue {
+	return &sendQueue{sendersMax: sendersMax, startSender: startSender, states: [laneCount]laneState{
+		writersLane:  {busyMax: sendersMax},
+		readersLane:  {busyMax: max(1, sendersMax-max(1, sendersMax/writersShare))},
+		receiptsLane: {busyMax: max(1, sendersMax/receiptsShare)},
+	}}
 }
 
-// add gives a request to an idle sender or queues it, unless the caller must start a sender for it.
-func (q *sendQueue) add(r *request) (needsSender bool) {
+// add puts a call into a batch that has not been sent, and returns its place.
+func (q *sendQueue) add(ctx context.Context, it call, route route, in lane) (b *batch, at int) {
+	sizeBytes := it.sizeBytes()
 	q.lock.Lock()
 	defer q.lock.Unlock()
-	if (len(q.idle) == 0 && q.senderCount == q.sendersMax) || !q.tryUse(r.lane) {
-		r.place = q.waitingIn(r.lane).PushBack(r)
+	state := &q.states[in]
+	// A batch keeps to one route, because that decides how its connection is checked.
+	if b = state.newest; b == nil || b.route != route || !b.hasRoomFor(sizeBytes) {
+		if b != nil {
+			b.isDue = true
+		}
+		b = newBatch(ctx, route, in)
+		b.calls = make([]call, 0, state.lastCount)
+		state.newest, state.waiting = b, append(state.waiting, b)
+		if q.dispatch(); len(state.waiting) > 0 {
+			time.AfterFunc(gatherFor, func() { q.endGathering(b) })
+		}
+	}
+	b.calls, b.liveCount, b.sizeBytes = append(b.calls, it), b.liveCount+1, b.sizeBytes+sizeBytes
+	return b, len(b.calls) - 1
+}
+
+func (q *sendQueue) endGathering(b *batch) {
+	q.lock.Lock()
+	defer q.lock.Unlock()
+	b.isDue = true
+	q.dispatch()
+}
+
+// withdraw reports whether the call's batch was not sealed yet. The call is then never sent.
+func (q *sendQueue) withdraw(b *batch, at int) bool {
+	q.lock.Lock()
+	defer q.lock.Unlock()
+	if b.isSealed {
 		return false
 	}
-	if last := len(q.idle) - 1; last >= 0 {
-		q.idle[last] <- []*request{r}
-		q.idle = q.idle[:last]
-		return false
+	b.calls[at].words = nil
+	if b.liveCount--; b.liveCount == 0 {
+		q.sealLocked(b)
+		state := &q.states[b.lane]
+		state.waiting = slices.DeleteFunc(state.waiting, func(other *batch) bool { return other == b })
 	}
-	q.senderCount++
 	return true
 }
 
-// withdraw reports whether the request was still waiting. It is then never sent.
-func (q *sendQueue) withdraw(r *request) bool {
+// seal must come BEFORE a batch is packed: a call that joined later would get a number from before its start.
+func (q *sendQueue) seal(b *batch) {
 	q.lock.Lock()
 	defer q.lock.Unlock()
-	if r.place == nil {
-		return false
+	q.sealLocked(b)
+}
+
+func (q *sendQueue) sealLocked(b *batch) {
+	b.isSealed = true
+	if state := &q.states[b.lane]; state.newest == b {
+		state.newest, state.lastCount = nil, len(b.calls)
 	}
-	q.remove(r)
-	return true
 }
 
 // next ends a sender's work on a batch, and returns its next one. If there is none, it will arrive in inbox.
-func (q *sendQueue) next(sent []*request, inbox chan []*request) []*request {
+func (q *sendQueue) next(sent *batch, inbox chan *batch) *batch {
 	q.lock.Lock()
 	defer q.lock.Unlock()
-	q.endUse(sent)
-	batch := q.take()
-	if batch == nil {
+	b := q.takeAfter(sent)
+	if b == nil {
 		q.idle = append(q.idle, inbox)
 	}
-	return batch
+	return b
 }
 
-// endIdle reports whether the sender was still idle. Otherwise its inbox has requests.
-func (q *sendQueue) endIdle(inbox chan []*request) bool {
+// endIdle reports whether the sender was still idle. Otherwise its inbox has a batch.
+func (q *sendQueue) endIdle(inbox chan *batch) bool {
 	q.lock.Lock()
 	defer q.lock.Unlock()
 	at := slices.Index(q.idle, inbox)
@@ -98,70 +144,55 @@ func (q *sendQueue) endIdle(inbox chan []*request) bool {
 	return at >= 0
 }
 
-// nextOrExit is next for a sender that has returned its connection. If there are no requests, the sender must end.
-func (q *sendQueue) nextOrExit(sent []*request) []*request {
+// nextOrExit is next for a sender that has returned its connection. If there is no batch, the sender must end.
+func (q *sendQueue) nextOrExit(sent *batch) *batch {
 	q.lock.Lock()
 	defer q.lock.Unlock()
-	q.endUse(sent)
-	batch := q.take()
-	if batch == nil {
+	b := q.takeAfter(sent)
+	if b == nil {
 		q.senderCount--
 	}
-	return batch
+	return b
 }
 
-func (q *sendQueue) take() []*request {
-	for range lanes {
-		q.lastTurn = (q.lastTurn + 1) % len(lanes)
-		if in := lanes[q.lastTurn]; q.waitingIn(in).Len() > 0 && q.tryUse(in) {
-			return q.takeFrom(in)
+// takeAfter takes a nil batch from a sender that was idle.
+func (q *sendQueue) takeAfter(sent *batch) *batch {
+	if sent != nil {
+		q.states[sent.lane].busyCount--
+	}
+	defer q.dispatch()
+	return q.take()
+}
+
+// dispatch gives each batch that may go to an idle sender, or else to a new one.
+func (q *sendQueue) dispatch() {
+	for len(q.idle) > 0 || q.senderCount < q.sendersMax {
+		b := q.take()
+		if b == nil {
+			return
+		}
+		if last := len(q.idle) - 1; last >= 0 {
+			q.idle[last] <- b
+			q.idle = q.idle[:last]
+		} else {
+			q.senderCount++
+			go q.startSender(b)
+		}
+	}
+}
+
+func (q *sendQueue) take() *batch {
+	for range laneCount {
+		q.lastTurn = (q.lastTurn + 1) % laneCount
+		state := &q.states[q.lastTurn]
+		if len(state.waiting) == 0 || state.busyCount == state.busyMax {
+			continue
+		}
+		if b := state.waiting[0]; b.isDue || state.busyCount < eagerBatchesMax {
+			state.waiting = slices.Delete(state.waiting, 0, 1)
+			state.busyCount++
+			return b
 		}
 	}
 	return nil
-}
-
-// takeFrom keeps to one route, because that decides how the connection is checked.
-func (q *sendQueue) takeFrom(from lane) []*request {
-	waiting := q.waitingIn(from)
-	countMax := min(max(pipelineCommandsFree, waiting.Len()/q.sendersMax), pipelineCommandsMax)
-	if from.isResend {
-		countMax = 1
-	}
-	batch := make([]*request, 0, min(countMax, waiting.Len()))
-	for sizeBytes := 0; len(batch) < cap(batch) && sizeBytes < pipelineBytesMax; {
-		r := waiting.Front().Value.(*request)
-		if len(batch) > 0 && r.route != batch[0].route {
-			break
-		}
-		q.remove(r)
-		batch, sizeBytes = append(batch, r), sizeBytes+r.sizeBytes()
-	}
-	return batch
-}
-
-func (q *sendQueue) waitingIn(in lane) *list.List {
-	return &q.waiting[slices.Index(lanes[:], in)]
-}
-
-func (q *sendQueue) remove(r *request) {
-	q.waitingIn(r.lane).Remove(r.place)
-	r.place = nil
-}
-
-// tryUse counts a connection for a lane, unless that would exceed the readers' share.
-func (q *sendQueue) tryUse(in lane) bool {
-	if in.isReader {
-		if q.readerCount == q.readersMax {
-			return false
-		}
-		q.readerCount++
-	}
-	return true
-}
-
-// endUse undoes tryUse for a batch. A sender that was idle has none.
-func (q *sendQueue) endUse(sent []*request) {
-	if len(sent) > 0 && sent[0].lane.isReader {
-		q.readerCount--
-	}
 }

@@ -87,7 +87,7 @@ func (r *Reservation) Settle(ctx context.Context) error {
 func (r *Reservation) Cancel(ctx context.Context) (err error) {
 	r.end.Do(func() {
 		r.late = r.counters
-		err = r.client.deliver(ctx, command{args: []any{"SEQ.CANCEL", r.ticket}, limit: resendFor}, endGrace).Err()
+		err = r.client.deliver(ctx, command{words: []string{"SEQ.CANCEL", r.ticket}, limit: resendFor}, endGrace).Err()
 	})
 	return err
 }
@@ -96,7 +96,7 @@ func (r *Reservation) Cancel(ctx context.Context) (err error) {
 func (r *Reservation) settle(ctx context.Context, committedAt time.Time) []Counter {
 	r.end.Do(func() {
 		elapsed := r.elapsedAt(committedAt)
-		cmd := command{args: []any{"SEQ.SETTLE", r.ticket, elapsed.Milliseconds() + 1}, limit: resendFor}
+		cmd := command{words: []string{"SEQ.SETTLE", r.ticket, decimal(elapsed.Milliseconds() + 1)}, limit: resendFor}
 		names, err := r.client.deliver(ctx, cmd, endGrace).StringSlice()
 		for _, name := range names {
 			r.late = append(r.late, Counter{r.counters[0].kind, name})
@@ -151,15 +151,15 @@ func (c *Client) checkGroup(counters []Counter) error {
 // reserveOnce reserves under one new id, which gives a resend the same numbers.
 func (c *Client) reserveOnce(ctx context.Context, counters []Counter, limit time.Duration) (*Reservation, error) {
 	// Each id takes fresh randomness from the system, so two copies of a process from one snapshot share none.
-	words := []any{"ID", unorderedPrefix + rand.Text()[:idRandomLength], counters[0].kind}
+	words := []string{"ID", unorderedPrefix + rand.Text()[:idRandomLength], counters[0].kind}
 	for _, counter := range counters {
 		words = append(words, counter.name)
 	}
 	r := &Reservation{client: c, counters: slices.Clone(counters), start: time.Now()}
-	withdraw := func(what ...any) {
-		c.deliver(ctx, command{args: append([]any{"SEQ.CANCEL"}, what...), limit: withdrawFor}, 0)
+	withdraw := func(what ...string) {
+		c.deliver(ctx, command{words: append([]string{"SEQ.CANCEL"}, what...), limit: withdrawFor}, 0)
 	}
-	if err := r.parse(c.do(ctx, command{append([]any{"SEQ.RESERVE"}, words...), limit})); err != nil {
+	if err := r.parse(c.do(ctx, command{append([]string{"SEQ.RESERVE"}, words...), limit})); err != nil {
 		if isWrongNode(err) {
 			go withdraw(words...) // The caller need not wait for a second refusal.
 		} else {

@@ -1,7 +1,6 @@
 package seqsvr
 
 import (
-	"container/list"
 	"context"
 	"runtime"
 	"time"
@@ -19,86 +18,44 @@ const (
 	senderAgeMax  = 200 * time.Millisecond
 )
 
-// request is one attempt of a command.
-type request struct {
-	ctx   context.Context
-	route route
-	lane  lane
-	// cmd belongs to the sender, because go-redis may still change it after the caller has its reply.
-	cmd *redis.Cmd
-	// done is closed once reply is set.
-	reply *redis.Cmd
-	done  chan struct{}
-	// place is set while the request waits. The lock of its queue guards it.
-	place *list.Element
-}
-
-// finish sets the reply, unless there is one. Only the request's sender may call it.
-func (r *request) finish(value any, err error) {
-	if r.reply == nil {
-		r.reply = redis.NewCmdResult(value, err)
-		close(r.done)
-	}
-}
-
-func (r *request) sizeBytes() (size int) {
-	for _, arg := range r.cmd.Args() {
-		text, _ := arg.(string)
-		size += len(text)
-	}
-	return size
-}
-
-// patientContext has a later deadline for sockets. With ContextTimeoutEnabled, go-redis would otherwise drop a
-// handshake when its caller's time ends, so that calls with a short timeout could never connect.
-type patientContext struct{ context.Context }
-
-func (c patientContext) Deadline() (time.Time, bool) {
-	deadline, isSet := c.Context.Deadline()
-	return deadline.Add(silenceMax), isSet
-}
-
 // processor is a pool of go-redis, or one of its connections. Both run the application's hooks.
 type processor interface {
 	redis.Cmdable
 	Process(context.Context, redis.Cmder) error
 }
 
-func (it *node) connectThrough(rdb *redis.Client) {
+func (n *nodes) connectThrough(it *node, rdb *redis.Client) {
 	count := rdb.Options().PoolSize
 	if count == defaultPoolSizePerCore*runtime.GOMAXPROCS(0) {
 		count = min(count, sendersMax)
 	}
-	it.redis, it.queue = rdb, newSendQueue(count)
-}
-
-// submit gives a request to an idle sender, or else to a new one. At the limit, it waits for the next pipeline.
-func (n *nodes) submit(r *request) {
-	if it := r.route.node; it.queue.add(r) {
-		go func() {
-			for batch := []*request{r}; batch != nil; {
-				batch = it.queue.nextOrExit(n.runSender(batch))
-			}
-		}()
-	}
+	it.redis = rdb
+	it.queue = newSendQueue(count, func(b *batch) {
+		for b != nil {
+			b = it.queue.nextOrExit(n.runSender(b))
+		}
+	})
 }
 
 // runSender sends batches until one fails, none follows, or senderAgeMax has passed. It returns the last batch, unless
 // the queue already knows that it was sent.
-func (n *nodes) runSender(batch []*request) (sent []*request) {
-	connection := connectionFor(batch[0].route)
+func (n *nodes) runSender(b *batch) (sent *batch) {
+	connection, queue := connectionFor(b.route), b.route.node.queue
 	defer connection.release()
-	waiter := idleWaiter{batch[0].route.node.queue, time.NewTimer(senderIdleMax), make(chan []*request, 1)}
-	for start := time.Now(); batch != nil; batch = waiter.next(batch) {
-		route := batch[0].route
-		err := n.send(batch, connection.via, connection.isCheckedFor(route))
-		for _, r := range batch {
-			r.finish(nil, err)
+	waiter := idleWaiter{queue, time.NewTimer(senderIdleMax), make(chan *batch, 1)}
+	for start, isCrowded := time.Now(), false; b != nil; b = waiter.next(b) {
+		if isCrowded {
+			runtime.Gosched() // The callers that the last batch has woken can still join this one.
 		}
-		if err != nil || time.Since(start) >= senderAgeMax {
-			return batch
+		if queue.seal(b); b.liveCount == 0 {
+			continue
 		}
-		connection.noteChecked(route)
+		b.finish(n.send(b, connection.via, connection.isCheckedFor(b.route)))
+		if b.err != nil || time.Since(start) >= senderAgeMax {
+			return b
+		}
+		connection.noteChecked(b.route)
+		isCrowded = b.liveCount > 1
 	}
 	return nil
 }
@@ -143,18 +100,18 @@ func (c *senderConnection) release() {
 type idleWaiter struct {
 	queue *sendQueue
 	timer *time.Timer
-	inbox chan []*request
+	inbox chan *batch
 }
 
 // next reports a batch as sent, and returns the next one. It returns nil if none arrives within senderIdleMax.
-func (w idleWaiter) next(sent []*request) []*request {
-	if batch := w.queue.next(sent, w.inbox); batch != nil {
-		return batch
+func (w idleWaiter) next(sent *batch) *batch {
+	if b := w.queue.next(sent, w.inbox); b != nil {
+		return b
 	}
 	w.timer.Reset(senderIdleMax)
 	select {
-	case batch := <-w.inbox:
-		return batch
+	case b := <-w.inbox:
+		return b
 	case <-w.timer.C:
 		if w.queue.endIdle(w.inbox) {
 			return nil

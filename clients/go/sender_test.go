@@ -44,7 +44,7 @@ func TestNewSharesACheckBetweenBusyCallsRunsHooksAndReturnsItsConnection(t *test
 			expectNext(t, g.client, "")
 			time.Sleep(time.Millisecond)
 		}
-		equal(t, counts, commandCounts{"seq.next": 300, "info": 2})
+		equal(t, counts, commandCounts{"seq.batch": 300, "info": 2})
 		time.Sleep(10 * time.Millisecond)
 		equal(t, g.rdb.PoolStats().IdleConns, 1)
 	})
@@ -60,17 +60,18 @@ func TestNewRefusesAnotherClusterBetweenBusyCalls(t *testing.T) {
 	})
 }
 
-func TestABurstUses60ConnectionsUnlessPoolSizeIsSet(t *testing.T) {
+func TestSlowCallsUse60ConnectionsUnlessPoolSizeIsSet(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(16))
 	for poolSize, want := range map[int]int{0: 60, 100: 100} {
 		test(t, func(t *testing.T, g *gateway) {
 			rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1", Dialer: g.dial, PoolSize: poolSize})
 			defer rdb.Close()
 			client := seqsvr.New(rdb)
-			g.on("SEQ.NEXT", rule{delay: 100 * time.Millisecond})
+			g.on("SEQ.NEXT", rule{delay: 500 * time.Millisecond})
 			var callers sync.WaitGroup
 			for range 1000 {
 				callers.Go(func() { client.Next(t.Context(), inbox) })
+				time.Sleep(time.Millisecond)
 			}
 			callers.Wait()
 			equal(t, len(g.sent("SEQ.NEXT")), 1000)

@@ -114,7 +114,7 @@ func (config Config) New(rdb *redis.Client) (*Client, error) {
 	if rdb != nil { // A Client that is never called needs none.
 		skipMaintenanceHandshake(rdb)
 		c.nodes.listed[0].address = rdb.Options().Addr
-		c.nodes.listed[0].connectThrough(rdb)
+		c.nodes.connectThrough(c.nodes.listed[0], rdb)
 	}
 	c.nodes.isPoolUnchecked = true
 	return c, nil
@@ -142,12 +142,12 @@ func (c *Client) closeWhenDropped() {
 
 // Next returns a number above all earlier ones of the counter. Numbers have gaps. Use Write if the counter has readers.
 func (c *Client) Next(ctx context.Context, counter Counter) (int64, error) {
-	return c.doOn(ctx, "SEQ.NEXT", counter).Int64()
+	return c.number(ctx, "SEQ.NEXT", counter)
 }
 
 // NextRange takes 1 to 1,000,000 consecutive numbers. Both first and last belong to the caller.
 func (c *Client) NextRange(ctx context.Context, counter Counter, count int) (first, last int64, err error) {
-	if last, err = c.doOn(ctx, "SEQ.NEXT", counter, "COUNT", count).Int64(); err != nil {
+	if last, err = c.number(ctx, "SEQ.NEXT", counter, "COUNT", strconv.Itoa(count)); err != nil {
 		return 0, 0, err
 	}
 	return last - int64(count) + 1, last, nil
@@ -156,14 +156,17 @@ func (c *Client) NextRange(ctx context.Context, counter Counter, count int) (fir
 // Advance makes all later numbers of the counter exceed to, and returns the counter's value. It never moves a counter
 // back, so it is safe to repeat. The cluster refuses a step above its limits.advanceMax.
 func (c *Client) Advance(ctx context.Context, counter Counter, to int64) (int64, error) {
-	return c.doOn(ctx, "SEQ.ADVANCE", counter, to).Int64()
+	return c.number(ctx, "SEQ.ADVANCE", counter, decimal(to))
 }
 
 // Stable answers one sync request: read the records in (after, upTo] from the primary database, and save upTo as the
 // cursor. after is 0 or an earlier result. Stable returns after if nothing above it is known to be stable, and
 // ErrCursorAhead if it is above the counter.
 func (c *Client) Stable(ctx context.Context, counter Counter, after int64) (upTo int64, err error) {
-	rows, err := c.doOn(ctx, "SEQ.STABLE", counter, after).Slice()
+	if err := counter.check(); err != nil {
+		return after, err
+	}
+	rows, err := c.do(ctx, command{[]string{"SEQ.STABLE", counter.kind, counter.name, decimal(after)}, resendFor}).Slice()
 	if err != nil || len(rows) == 0 {
 		return after, err
 	}
@@ -212,6 +215,8 @@ func (c *Client) WaitStable(ctx context.Context, counter Counter, after int64, w
 	}
 	return upTo, nil
 }
+
+func decimal(number int64) string { return strconv.FormatInt(number, 10) }
 
 func checkWait(wait time.Duration) error {
 	if wait < 0 || wait > waitMax {

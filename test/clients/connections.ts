@@ -11,6 +11,8 @@ import { Program } from '../harness/processes/program.ts';
 const HOST = '127.0.0.1';
 const TIMEOUT_MS = 50_000;
 const BURST_CONNECTIONS_MIN = 6;
+const BURST_CALLERS = 400;
+const BURST_DELAY_MS = 30;
 const BURST_LIMIT_MS = 30_000;
 const CONNECT_LIMIT_MS = 15_000;
 const QUIET_MS = 1_000;
@@ -69,10 +71,13 @@ export class ProxiedClient {
     expect(await this.run('next'), this.errorText).to.equal(0);
     this.#firstFileCount = this.addedFileCount;
     const endMs = performance.now() + BURST_LIMIT_MS;
+    // A library needs several connections only for batches that are full, and in flight together.
+    this.proxy.apply({ delayMs: { min: BURST_DELAY_MS, max: BURST_DELAY_MS } });
     do {
       expect(performance.now(), 'the burst opens too few connections').to.be.below(endMs);
-      expect(await this.run('next', { callerCount: 50, callCount: 10 }), this.errorText).to.equal(0);
+      expect(await this.run('next', { callerCount: BURST_CALLERS, callCount: 3 }), this.errorText).to.equal(0);
     } while (!this.library.usesGrpc && this.proxy.acceptedCount < BURST_CONNECTIONS_MIN);
+    this.proxy.apply({});
     await this.untilConnected();
   }
 

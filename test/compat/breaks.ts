@@ -12,6 +12,7 @@ export const CHECKS = [
   'events',
   'pages',
   'protocol',
+  'libraries',
 ] as const;
 export type Check = (typeof CHECKS)[number];
 
@@ -57,6 +58,10 @@ const JAVA_FIRST_PAGE = `var checksum = new java.util.zip.CRC32();
 
 /** Every intended break since the previous release. Empty this list when a release is added to RELEASES. */
 export const BREAKS: readonly Break[] = [
+  {
+    step: 'Upgrade all nodes before the libraries',
+    findings: { libraries: ['the current library refuses the released server'] },
+  },
   { step: 'the event `grpcServedPlainly` is gone', findings: { events: ['process.grpcServedPlainly is gone'] } },
   {
     step: 'stop setting `shares_members`, `accepts_leaving` and `lists_keys`',

@@ -12,6 +12,7 @@ import { projectRoot } from '../harness/project-root.ts';
 import { describePreviousRelease, type Release, type Released, releasedOrSkip } from '../harness/releases/released.ts';
 import { scaled } from '../harness/slowdown.ts';
 import { pause } from '../harness/until.ts';
+import { expectOnlyIntended } from './breaks.ts';
 import { LANGUAGES } from './programs/languages.ts';
 import { temporaryFolder } from '../harness/temporary-folder.ts';
 
@@ -57,6 +58,7 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
         ['current library, released server', withNew, oldServer],
       ] as const;
       const problems: string[] = [];
+      const refusals = new Set<string>();
       for (const at of withOld.keys()) {
         await Promise.all(
           pairs.map(async ([pair, programs, server], place) => {
@@ -64,11 +66,14 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
             // If they started together, their first calls could time out, and the programs expect no resend.
             await pause(place * scaled(startMs));
             const output = await outputOf(program.command, server);
-            if (output !== 'passed\n') problems.push(`${program.name}, ${pair}: ${output}`);
+            if (server === oldServer && output.includes('this library needs nodes of'))
+              refusals.add('the current library refuses the released server');
+            else if (output !== 'passed\n') problems.push(`${program.name}, ${pair}: ${output}`);
           }),
         );
       }
       expect(problems, problems.join('\n')).to.deep.equal([]);
+      expectOnlyIntended('libraries', [...refusals]);
     });
   }
 

@@ -20,7 +20,7 @@ import (
 
 const refused = "-REFUSED INVALID_ARGUMENT: not "
 
-// sends is a hook that lists what go-redis sends together. A next or poll appears as the name of its counter.
+// sends is a hook that lists the batches. A next or poll appears as the name of its counter, after a ? for a receipt.
 type sends struct {
 	lock    sync.Mutex
 	batches []string
@@ -45,8 +45,15 @@ func (s *sends) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Proces
 func (s *sends) note(cmds ...redis.Cmder) {
 	var names []string
 	for _, cmd := range cmds {
-		if args := cmd.Args(); strings.HasPrefix(cmd.Name(), "seq.") {
-			names = append(names, fmt.Sprint(args[min(2, len(args)-1)]))
+		if cmd.Name() != "seq.batch" {
+			continue
+		}
+		for _, words := range callsOf(string(cmd.Args()[1].([]byte))) {
+			if strings.HasPrefix(words[0], "?") {
+				names = append(names, "?"+words[3])
+			} else {
+				names = append(names, words[min(2, len(words)-1)])
+			}
 		}
 	}
 	s.lock.Lock()
@@ -140,44 +147,76 @@ func (streamedToken) Subscribe(auth.CredentialsListener) (auth.Credentials, auth
 	return auth.NewBasicCredentials("", "token"), func() error { return nil }, nil
 }
 
-func TestOnlyCallsThatWouldWaitForAConnectionShareOne(t *testing.T) {
-	// With MaxActiveConns, each pipeline has its own INFO.
+func TestCallsGatherForAMillisecondWhileTwoBatchesAreInFlight(t *testing.T) {
+	// With MaxActiveConns, each batch has its own INFO.
 	for _, options := range []redis.Options{
-		{PoolSize: 2},
-		{PoolSize: 2, MaxActiveConns: 2},
-		{PoolSize: 2, StreamingCredentialsProvider: streamedToken{}},
+		{PoolSize: 4},
+		{PoolSize: 4, MaxActiveConns: 4},
+		{PoolSize: 4, StreamingCredentialsProvider: streamedToken{}},
 	} {
-		testCrowd(t, options, map[uint64]rule{1: slow, 2: {delay: 2 * tick}}, func(t *testing.T, c *crowd) {
-			c.next(tick, 1)
-			c.next(2*tick, 2)
-			c.next(tick, 3, 4, 5)
-			c.expectSent("1", "2", "3 4 5")
+		testCrowd(t, options, map[uint64]rule{1: slow, 2: slow, 3: slow, 6: slow}, func(t *testing.T, c *crowd) {
+			c.next(tick, 1, 2)
+			c.next(time.Millisecond+tick, 3, 4, 5)
+			time.Sleep(2 * time.Millisecond)
+			c.next(time.Millisecond+tick, 6, 7)
+			c.expectSent("1", "2", "3 4 5", "6 7")
 		})
 	}
 }
 
-func TestAPipelineGivesEachCallerItsReplyOrErrorAsItIsRead(t *testing.T) {
-	rules := map[uint64]rule{1: slow, 2: {reply: refused + "2\r\n"}, 4: {delay: time.Second}}
+func TestABatchGivesEachCallerItsOwnReplyOrError(t *testing.T) {
+	rules := map[uint64]rule{1: slow, 2: {reply: refused + "2\r\n"}, 4: {reply: loading}}
 	testCrowd(t, oneConnection, rules, func(t *testing.T, c *crowd) {
 		c.next(tick, 1)
 		c.expectError(within(t, 2*tick), 2, "INVALID_ARGUMENT")
 		c.next(tick, 3)
-		c.next(tick+time.Second, 4)
-		c.expectSent("1", "2 3 4")
+		c.next(tick+200*time.Millisecond, 4)
+		c.expectSent("1", "2 3 4", "4")
 	})
 }
 
-func TestABrokenPipelineKeepsItsRepliesAndResendsTheOtherCommandsAlone(t *testing.T) {
-	testCrowd(t, oneConnection, map[uint64]rule{1: slow, 4: hangingUp}, func(t *testing.T, c *crowd) {
-		c.next(tick, 1, 2, 3)
-		c.next(2*tick, 4, 5, 6)
+func TestASlowOwnerDelaysOnlyItsOwnCallWhichIsCollectedWithoutARepeat(t *testing.T) {
+	rules := map[uint64]rule{1: slow, 2: slow, 4: {delay: 3 * batchWait}}
+	testCrowd(t, redis.Options{PoolSize: 2}, rules, func(t *testing.T, c *crowd) {
+		c.hasSlowOwners = true
+		c.next(tick, 1, 2)
+		c.next(tick+batchWait, 3)
+		c.next(tick+3*batchWait, 4)
+		time.Sleep(2 * batchWait)
+		c.next(0, 5)
+		c.expectSent("1", "2", "3 4", "?4", "5", "?4")
+		equal(t, len(c.sent("SEQ.NEXT uid")), 5)
+	})
+}
+
+func TestCallsForASlowOwnerLeaveTheConnectionsToOthers(t *testing.T) {
+	rules := map[uint64]rule{}
+	for uid := range uint64(100) {
+		rules[uid+1] = rule{delay: 2 * time.Second}
+	}
+	testCrowd(t, redis.Options{PoolSize: 4}, rules, func(t *testing.T, c *crowd) {
+		c.hasSlowOwners = true
+		for uid := range rules {
+			c.start(func() { c.client.Next(t.Context(), seqsvr.UID(uid)) })
+			time.Sleep(tick)
+		}
+		time.Sleep(4 * batchWait)
+		c.next(0, 101, 102, 103)
 		c.callers.Wait()
-		slices.Sort(c.batches[2:])
-		c.expectSent("1", "2 3 4 5 6", "4", "5", "6")
 	})
 }
 
-func TestACallerThatLeavesEndsOnlyItsOwnCommand(t *testing.T) {
+func TestTheCallsOfABrokenBatchAreResent(t *testing.T) {
+	testCrowd(t, oneConnection, map[uint64]rule{1: slow, 4: {tick, hangingUp.reply}}, func(t *testing.T, c *crowd) {
+		c.next(tick, 1)
+		c.next(3*tick, 2, 3, 4)
+		c.callers.Wait()
+		equal(t, c.batches[:2], []string{"1", "2 3 4"})
+		equal(t, slices.Sorted(strings.FieldsSeq(strings.Join(c.batches[2:], " "))), []string{"2", "3", "4"})
+	})
+}
+
+func TestACallerThatLeavesEndsOnlyItsOwnCall(t *testing.T) {
 	options := redis.Options{PoolSize: 1, ContextTimeoutEnabled: true, ReadTimeout: time.Minute}
 	testCrowd(t, options, map[uint64]rule{1: slow, 2: {delay: 10 * time.Second}}, func(t *testing.T, c *crowd) {
 		c.next(tick, 1)
@@ -188,7 +227,7 @@ func TestACallerThatLeavesEndsOnlyItsOwnCommand(t *testing.T) {
 	})
 }
 
-func TestAPipelineAnswersNobodyUnlessItsInfoShowsTheCluster(t *testing.T) {
+func TestABatchAnswersNobodyUnlessItsInfoShowsTheCluster(t *testing.T) {
 	for _, it := range []rule{clusterB, unready} {
 		options := redis.Options{PoolSize: 1, MaxActiveConns: 1}
 		testCrowd(t, options, map[uint64]rule{1: slow}, func(t *testing.T, c *crowd) {
@@ -201,16 +240,16 @@ func TestAPipelineAnswersNobodyUnlessItsInfoShowsTheCluster(t *testing.T) {
 	}
 }
 
-func TestAPipelineIsLimitedInCommandsAndBytes(t *testing.T) {
-	for keyBytes, want := range map[int][]int{1: {1, 64, 36}, 512: {1, 32, 32, 32, 4}} {
+func TestABatchIsLimitedInCallsAndBytes(t *testing.T) {
+	for keyBytes, want := range map[int][]int{1: {1000, 10}, 512: append(slices.Repeat([]int{30}, 33), 20)} {
 		testCrowd(t, oneConnection, map[uint64]rule{1: slow}, func(t *testing.T, c *crowd) {
 			c.next(tick, 1)
-			for range 100 {
+			for range 1010 {
 				c.start(func() { c.client.Next(t.Context(), seqsvr.Key(strings.Repeat("0", keyBytes))) })
 			}
 			c.callers.Wait()
 			var counts []int
-			for _, batch := range c.batches {
+			for _, batch := range c.batches[1:] {
 				counts = append(counts, len(strings.Fields(batch)))
 			}
 			equal(t, counts, want)
@@ -218,16 +257,33 @@ func TestAPipelineIsLimitedInCommandsAndBytes(t *testing.T) {
 	}
 }
 
+func TestAnOlderNodeOrAShortReplyFailsACallAtOnce(t *testing.T) {
+	for reply, text := range map[string]string{
+		"-REFUSED unknown command 'SEQ.BATCH'\r\n": "needs nodes of 0.13.0",
+		array(): "unexpected reply",
+	} {
+		test(t, func(t *testing.T, g *gateway) {
+			g.on("SEQ.BATCH", rule{reply: reply})
+			_, err := g.client.Next(within(t, tick), inbox)
+			equal(t, seqsvr.Code(err), "PROTOCOL")
+			equal(t, strings.Contains(err.Error(), text), true)
+		})
+	}
+}
+
 func TestReadersLeaveAConnectionToWritersWhoPassTheirQueue(t *testing.T) {
 	rules := map[uint64]rule{1: slow, 2: {delay: 2 * tick}, 3: {delay: 2 * tick}}
 	testCrowd(t, redis.Options{PoolSize: 4}, rules, func(t *testing.T, c *crowd) {
-		c.poll(1, 2, 3, 4, 5)
+		c.poll(1, 2, 3)
+		time.Sleep(2 * time.Millisecond)
+		c.poll(4, 5)
+		time.Sleep(2 * time.Millisecond)
 		c.next(0, 6, 7)
 		c.expectSent("1", "2", "3", "6", "7", "4 5")
 	})
 }
 
-func TestReadersAndWritersTakeTurnsOnOneConnectionInSeparatePipelines(t *testing.T) {
+func TestReadersAndWritersTakeTurnsOnOneConnectionInSeparateBatches(t *testing.T) {
 	testCrowd(t, oneConnection, map[uint64]rule{1: slow, 2: slow, 3: slow}, func(t *testing.T, c *crowd) {
 		c.next(tick, 1)
 		c.poll(2)
@@ -284,7 +340,7 @@ func TestUnderRandomFaultsEveryCallerGetsItsOwnReplyAndNoReservationStaysOpen(t 
 		testWith(t, redis.Options{PoolSize: 4}, func(t *testing.T, g *gateway) {
 			random, hook := rand.New(rand.NewPCG(seed, 0)), &sends{}
 			owner := &faultyOwner{fates: map[string]rule{}, isOpen: map[string]bool{}}
-			g.script = owner.answer
+			g.script, g.hasSlowOwners = owner.answer, true
 			g.rdb.AddHook(hook)
 			calls := []func(context.Context, seqsvr.Counter) (int64, error){
 				g.client.Next,
@@ -306,6 +362,8 @@ func TestUnderRandomFaultsEveryCallerGetsItsOwnReplyAndNoReservationStaysOpen(t 
 					fate.reply = loading
 				case 3, 4:
 					fate.reply = refused + counter.Name() + "\r\n"
+				case 13, 14:
+					fate.delay = batchWait + milliseconds(200)
 				case 5, 6, 7, 8, 9, 10, 11, 12:
 					patience = milliseconds(100)
 				}

@@ -1,0 +1,147 @@
+package seqsvr
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+)
+
+const (
+	// A node takes a command of up to 16 KiB however busy it is. A larger call has a batch to itself.
+	batchBytesMax = 16_000
+	batchCallsMax = 1_000
+	// slowAfter is when the callers of an unanswered batch begin to watch their own time limits and their node.
+	slowAfter = 100 * time.Millisecond
+	// In SEQ.BATCH, these bytes end a word and a call. UTF-8 has neither.
+	wordEnd, callEnd = 0xfe, 0xff
+)
+
+// call is one attempt of a command. Its words are nil once its caller has withdrawn it.
+type call struct {
+	words []string
+	// end is when its caller gives up.
+	end time.Time
+}
+
+// batch has the calls that share one SEQ.BATCH. Until it is sealed, the lock of its queue guards it.
+type batch struct {
+	route route
+	lane  lane
+	// ctx is that of the first caller.
+	ctx                  context.Context
+	calls                []call
+	liveCount, sizeBytes int
+	// isDue says that the batch need not wait for further calls. isSealed says that none may join or leave.
+	isDue, isSealed bool
+
+	// done is closed once replies or err is set. woken is closed then too, or at slowAt.
+	done, woken chan struct{}
+	slowAt      time.Time
+	slowTimer   *time.Timer
+	// replies is indexed like calls.
+	replies []any
+	err     error
+}
+
+func newBatch(ctx context.Context, route route, in lane) *batch {
+	b := &batch{route: route, lane: in, ctx: ctx, done: make(chan struct{}), woken: make(chan struct{})}
+	b.slowAt, b.slowTimer = time.Now().Add(slowAfter), time.AfterFunc(slowAfter, func() { close(b.woken) })
+	return b
+}
+
+func (it call) sizeBytes() int {
+	size := len(it.words)
+	for _, word := range it.words {
+		size += len(word)
+	}
+	return size
+}
+
+func (b *batch) hasRoomFor(sizeBytes int) bool {
+	return len(b.calls) < batchCallsMax && b.sizeBytes+sizeBytes <= batchBytesMax
+}
+
+// command packs the calls of a sealed batch.
+func (b *batch) command(ctx context.Context) *redis.Cmd {
+	packed := make([]byte, 0, b.sizeBytes)
+	for _, it := range b.calls {
+		for _, word := range it.words {
+			packed = append(append(packed, word...), wordEnd)
+		}
+		if it.words != nil {
+			packed[len(packed)-1] = callEnd
+		}
+	}
+	return redis.NewCmd(ctx, "SEQ.BATCH", packed)
+}
+
+// context returns the context for go-redis and its hooks. That of a lone call has the caller's values and ends with it.
+// No caller can cancel a shared one.
+func (b *batch) context() context.Context {
+	patient := patientContext{Context: b.ctx}
+	if len(b.calls) > 1 {
+		patient.Context = context.Background()
+	}
+	for _, it := range b.calls {
+		if it.end.After(patient.end) {
+			patient.end = it.end
+		}
+	}
+	if deadline, isSet := patient.Context.Deadline(); isSet && deadline.Before(patient.end) {
+		patient.end = deadline
+	}
+	return patient
+}
+
+// patientContext has a later deadline for sockets. With ContextTimeoutEnabled, go-redis would otherwise drop a
+// handshake when its caller's time ends, so that calls with a short timeout could never connect.
+type patientContext struct {
+	context.Context
+	end time.Time
+}
+
+func (c patientContext) Deadline() (time.Time, bool) { return c.end.Add(silenceMax), true }
+
+// finish takes the result of SEQ.BATCH, and wakes the callers.
+func (b *batch) finish(reply any, err error) {
+	replies, _ := reply.([]any)
+	switch {
+	case redis.HasErrorPrefix(err, "REFUSED unknown command"):
+		const text = "seqsvr: this library needs nodes of 0.13.0 or later, so upgrade %s first: %w"
+		b.err = withCode("PROTOCOL", fmt.Errorf(text, b.route.node.address, err))
+	case err != nil:
+		b.err = err
+	case len(replies) != b.liveCount:
+		b.err = unexpectedReply("SEQ.BATCH", reply)
+	case len(replies) == len(b.calls):
+		b.replies = replies
+	default:
+		b.replies = make([]any, len(b.calls))
+		for at, it := range b.calls {
+			if it.words != nil {
+				b.replies[at], replies = replies[0], replies[1:]
+			}
+		}
+	}
+	close(b.done)
+	if b.slowTimer.Stop() {
+		close(b.woken)
+	}
+}
+
+// resultAt returns the reply to one call of a finished batch, or its receipt if the node is still working on it.
+func (b *batch) resultAt(at int) (reply any, receipt string, err error) {
+	if b.err != nil {
+		return nil, "", b.err
+	}
+	switch text, _ := b.replies[at].(string); {
+	case strings.HasPrefix(text, "?"):
+		return nil, text, nil
+	case strings.HasPrefix(text, "!"):
+		return nil, "", replyError(text[1:])
+	}
+	return b.replies[at], "", nil
+}
