@@ -87,11 +87,11 @@ class Ticket:
                     log.warning("a failed reserve is left to expire: %s", refusal)
             raise
 
-    async def _reserve_once(self, left_s: float, is_resend: bool) -> None:
+    async def _reserve_once(self, left_s: float) -> None:
         end = time.monotonic() + left_s
         words = ("SEQ.RESERVE", *self._words)
         try:
-            text, *seqs = await self.commands.request(words, limit_s=left_s, is_resend=is_resend)
+            text, *seqs = await self.commands.request(words, limit_s=left_s)
         except BusyLoadingError:
             # An owner is down. The readers of the other owners must not wait for its successor.
             if len(self.names) > 1 and end - time.monotonic() > ABANDON_MAX_S:

@@ -48,10 +48,14 @@ class Slots:
         self._lock = threading.RLock()
         self._turns: deque[Latch[None]] = deque()  # The first `count` have a slot.
 
+    @property
+    def is_idle(self) -> bool:
+        return not self._turns
+
     async def run[T](
         self, work: Callable[[], Awaitable[T]], wait: Callable[[Latch[None]], Awaitable[None]]
     ) -> T:
-        """Calls `wait` if no slot is free. That must raise an error unless its latch gets set."""
+        """Calls `wait` if no slot is free. If that returns early, the work runs without a slot."""
         turn: Latch[None] = Latch()
         try:
             with self._lock:
@@ -73,6 +77,6 @@ class Slots:
         """May be interrupted at any point, and then be repeated."""
         turns = self._turns
         if turn in turns:
-            if turns.index(turn) < self.count < len(turns):
+            if self.count < len(turns) and turns.index(turn) < self.count:
                 turns[self.count].set(None)
             turns.remove(turn)

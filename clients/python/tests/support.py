@@ -2,15 +2,25 @@
 
 import asyncio
 import contextlib
+import secrets
 import socket
 import socketserver
+import threading
 import time
 from collections import defaultdict
 
 READY = "server_name:seqsvr\r\nseqsvr_ready:1\r\nseqsvr_cluster:ours\r\nseqsvr_founding:1\r\n"
 LIMIT_S = 30
 LASTS_S = 1000
+BATCH_WAIT_S = 0.05
 SILENCE = object()
+
+
+class Slow:
+    """The reply of a slow owner."""
+
+    def __init__(self, value):
+        self.value, self.is_ready = value, threading.Event()
 
 
 def until(condition):
@@ -42,11 +52,30 @@ class Gateway(socketserver.ThreadingTCPServer):
         self.address = {"host": "127.0.0.1", "port": self.server_address[1]}
         self.script = defaultdict(list)
         self.got = defaultdict(list)
+        self.batches = []
+        self.parked = {}
         self.sessions = []
         self.is_frozen = False
         self.state = "1 1"
         self.last = 0
         self.info = READY
+
+    def answer_batch(self, calls):
+        """Answers each call as a command. A `Slow` reply gets a receipt until it is ready."""
+        self.batches.append(calls)
+        replies = []
+        for command, *words in calls:
+            reply = self.parked.pop(command, None) or self.answer(command, words)
+            if isinstance(reply, Slow) and reply.is_ready.wait(BATCH_WAIT_S):
+                reply = reply.value
+            if isinstance(reply, Slow):
+                self.parked[receipt := f"?{secrets.token_hex()}"] = reply
+                reply = receipt
+            replies.append(reply)
+        for reply in replies:
+            if reply is SILENCE or (isinstance(reply, Exception) and "NOAUTH" in str(reply)):
+                return reply
+        return [f"!{it}" if isinstance(it, Exception) else it for it in replies]
 
     def answer(self, command, words):
         self.got[command].append(words)
@@ -98,7 +127,10 @@ class _Session(socketserver.StreamRequestHandler):
         with contextlib.suppress(ConnectionError):
             while line := self.rfile.readline():
                 command, *words = (self._read_word() for _ in range(int(line[1:])))
-                reply = self.server.answer(command, words)
+                if command == "SEQ.BATCH" and not self.server.script[command]:
+                    reply = self.server.answer_batch(calls_of(words[0]))
+                else:
+                    reply = self.server.answer(command, words)
                 if command == "SUBSCRIBE" and reply == "OK":
                     for channel in words:
                         self.channels.add(channel)
@@ -112,7 +144,12 @@ class _Session(socketserver.StreamRequestHandler):
             self.request.sendall(_encode(reply).encode())
 
     def _read_word(self):
-        return self.rfile.read(int(self.rfile.readline()[1:]) + 2)[:-2].decode()
+        word = self.rfile.read(int(self.rfile.readline()[1:]) + 2)[:-2]
+        return word.decode(errors="surrogateescape")
+
+
+def calls_of(packed):
+    return [call.split("\udcfe") for call in packed.split("\udcff")[:-1]]
 
 
 def _encode(reply):

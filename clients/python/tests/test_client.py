@@ -89,7 +89,7 @@ def test_clients_share_a_connection_and_use_a_subclass_of_redis(gateway):
 
     connection = Traced(**gateway.address, protocol=3, decode_responses=True)
     assert [seqsvr.Client(connection).next("a") for _ in range(2)] == [1, 2]
-    assert (traced, len(gateway.sessions)) == (["SEQ.NEXT"] * 2, 1)
+    assert (traced, len(gateway.sessions)) == (["SEQ.BATCH"] * 2, 1)
 
 
 def test_next_waits_for_a_connection_at_max_connections(gateway):
@@ -102,7 +102,7 @@ def test_next_waits_for_a_connection_at_max_connections(gateway):
         others = [threads.submit(client.next, "a") for _ in range(19)]
         with pytest.raises(redis.TimeoutError, match="max_connections"):
             client.next("a", timeout_s=0.1)
-        gateway.sessions[0].send(100)
+        gateway.sessions[0].send([100])
         assert sorted(it.result() for it in [first, *others]) == [*range(1, 20), 100]
     assert len(gateway.sessions) == 1
 

@@ -21,6 +21,7 @@ import valkey.asyncio
 from support import LIMIT_S, SILENCE, eventually, until
 
 import seqsvr.asyncio
+from seqsvr._transport.batcher import GATHER_S
 from seqsvr._transport.connections import CONNECT_PAUSE_S, CONNECTING_POLLS_MAX, CONNECTIONS_MAX
 
 
@@ -41,14 +42,25 @@ def connect(request, gateway):
     return make
 
 
+def start_one_by_one(threads, client, gateway, count):
+    """Returns the futures of calls that each have a batch of their own."""
+    calls = []
+    while len(calls) < count:
+        calls.append(threads.submit(client.next, "a"))
+        until(lambda: len(gateway.got["SEQ.NEXT"]) >= len(calls))
+    return calls
+
+
 def test_many_threads_and_loops_reuse_a_bounded_number_of_connections(gateway, connect):
     client, released = connect(), threading.Event()
     gateway.script["SEQ.NEXT"] = [lambda: released.wait(LIMIT_S) and 1] * 200
     with ThreadPoolExecutor(150) as threads:
-        seqs = threads.map(client.next, ["a"] * 150)
-        until(lambda: len(gateway.got["SEQ.NEXT"]) > CONNECTIONS_MAX // 2)
+        calls = start_one_by_one(threads, client, gateway, CONNECTIONS_MAX // 2 + 1)
+        while len(calls) < 150:
+            calls.append(threads.submit(client.next, "a"))
+            time.sleep(2 * GATHER_S)
         released.set()
-        assert list(seqs) == [1] * 150
+        assert [it.result() for it in calls] == [1] * 150
     assert len(gateway.sessions) <= CONNECTIONS_MAX
 
 
@@ -211,7 +223,8 @@ def test_explicit_limit_of_100_connections_applies(gateway):
     client, together = seqsvr.Client(redis.Redis(connection_pool=pool)), threading.Barrier(100)
     gateway.script["SEQ.NEXT"] = [lambda: together.wait(LIMIT_S)] * 100
     with ThreadPoolExecutor(100) as threads:
-        assert sorted(threads.map(client.next, ["a"] * 100)) == list(range(100))
+        calls = start_one_by_one(threads, client, gateway, 100)
+        assert sorted(it.result() for it in calls) == list(range(100))
 
 
 class TimeLimit(Exception):

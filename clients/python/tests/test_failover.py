@@ -337,4 +337,4 @@ def test_health_checks_bypass_the_tracing_of_commands(pair, addresses):
 
     with seqsvr.Client(Traced(**PATIENT), nodes=addresses) as client:
         client.next("a")
-    assert traced == ["SEQ.NEXT"] and pair[1].got["INFO"]
+    assert traced == ["SEQ.BATCH"] and pair[1].got["INFO"]

@@ -56,9 +56,9 @@ class Owners:
         for counter, cursor in cursors.items():
             words += [name_of(counter), cursor, 0]
 
-        async def attempt(left_s: float, is_resend: bool) -> Reply:
+        async def attempt(left_s: float) -> Reply:
             self._check_open()
-            return await commands.request(tuple(words), limit_s=left_s, is_resend=is_resend)
+            return await commands.request(tuple(words), limit_s=left_s)
 
         return _parse_answers(await commands.retry(attempt), cursors)
 

@@ -2,8 +2,6 @@
 
 import asyncio
 import contextlib
-import copy
-import functools
 import inspect
 import math
 import sys
@@ -19,28 +17,31 @@ import redis
 
 from .._callbacks import resolve_async
 from .._context import start_task, start_thread
-from .._errors import SeqError, expecting_seqsvr, or_valkey
+from .._errors import expecting_seqsvr
 from .._waiting import Latch, add_waker, remove_waker
-from .connections import CONNECTIONS_MAX, QUEUE_SHARE, Call, Connections
+from .connections import CONNECTIONS_MAX, Call, Connections
 from .guard import Guard
 from .io import (
     Connection,
+    Gate,
     Io,
     Link,
     PerProcess,
     Pool,
     Reply,
+    Route,
     Target,
     Words,
     Work,
     address_of,
     connection_options,
     connections_max,
-    is_from_reader,
     waits_until,
 )
-from .send_queue import Lane, SendQueue, Waiting
 from .tls import share_async_context
+
+TIMER_SLACK_S = 0.001
+"""The callers of a batch whose times end within this much of each other are woken together."""
 
 
 class AsyncIo:
@@ -48,6 +49,8 @@ class AsyncIo:
 
     All others send through the shared loop, so that any number of loops reuse the other half.
     """
+
+    is_blocking = False
 
     def __init__(self, pool: Pool, guard: Guard, target: Target | None = None) -> None:
         self.guard = guard
@@ -57,73 +60,32 @@ class AsyncIo:
         self._tasks: set[asyncio.Task[Any]] = set()
         self._handshakes: set[asyncio.Task[None]] = set()
         self._loops: dict[asyncio.AbstractEventLoop, _LoopState] = {}
+        self._lanes: dict[asyncio.AbstractEventLoop, dict[object, Any]] = {}
         self._first_loop = PerProcess(asyncio.get_running_loop)
 
-    async def request(
-        self, words: Words, *, limit_s: float, block_s: float, is_resend: bool
-    ) -> Reply:
-        work = self._request(words, limit_s, block_s, Lane(is_from_reader(words), is_resend))
+    async def route(self, limit_s: float) -> Route:
+        return Route(self)
+
+    def pool(self) -> Pool:
+        return self._pool
+
+    def lanes(self) -> dict[object, Any]:
+        loop = asyncio.get_running_loop()
+        if loop not in self._lanes:
+            forget_closed_loops(self._lanes)
+            self._lanes[loop] = {}
+        return self._lanes[loop]
+
+    def new_gate(self) -> Gate:
+        return _LoopGate()
+
+    async def request(self, words: Words, *, limit_s: float, block_s: float) -> Reply:
+        work = self._request(words, limit_s, block_s)
         is_first = asyncio.get_running_loop() is self._first_loop.get()
         return await (work if is_first else _on_loop(_shared_loop.get().start(), work))
 
-    async def _request(self, words: Words, limit_s: float, block_s: float, lane: Lane) -> Reply:
-        if block_s:
-            return await (await self._call(limit_s)).request(words, block_s)
-        state, end = await self._state(), time.monotonic() + limit_s
-        if not state.queue.try_use(lane):
-            return await state.wait_for_reply(lane, words, end)
-        try:
-            return await Call(self, self._pool, state, end).send(words)
-        finally:
-            self._pass_connection_on(state, lane)
-
-    def _pass_connection_on(self, state: _LoopState, ended: Lane) -> None:
-        state.queue.end_use(ended)
-        if not state.loop.is_closed() and (taken := state.queue.take()):
-            lane, commands = taken
-            # A pipeline belongs to no caller, so none of them can cancel it or lend it a trace.
-            task = self.spawn(self._send_pipeline(state, commands))
-            task.add_done_callback(functools.partial(self._end_pipeline, state, lane, commands))
-
-    async def _send_pipeline(self, state: _LoopState, commands: list[Waiting]) -> None:
-        def exchange(connection: Connection, end: float) -> Work[None]:
-            return _within(end - time.monotonic(), self._ask_all(connection, commands), self.target)
-
-        await Call(self, self._pool, state, max(it.end for it in commands)).run(exchange)
-
-    async def _ask_all(self, connection: Connection, commands: list[Waiting]) -> None:
-        """Gives each caller its reply as soon as it is read, because a later one may never come."""
-        sent, chunks = [], []
-        for command in commands:
-            try:
-                if not command.outcome.done():
-                    chunks += connection.pack_command(*command.words)
-                    sent.append(command)
-            except Exception as error:  # Its arguments cannot be encoded.
-                command.finish(error)
-        with _noticing_closed_transport():
-            await connection.send_packed_command(b"".join(chunks))
-        for command in sent:
-            try:
-                reply = await connection.read_response(disconnect_on_error=False)
-            except or_valkey(redis.ResponseError, redis.BusyLoadingError) as error:
-                reply = error
-            self.guard.confirm(connection)
-            command.finish(reply)
-
-    def _end_pipeline(
-        self, state: _LoopState, lane: Lane, commands: list[Waiting], task: asyncio.Task[None]
-    ) -> None:
-        is_cancelled = task.cancelled()
-        error = (
-            redis.ConnectionError("the pipeline was cancelled")
-            if is_cancelled
-            else task.exception()
-        )
-        for command in commands if error else ():
-            # A caller may add to the message of a SeqError. Other errors are converted for each.
-            command.finish(copy.copy(error) if isinstance(error, SeqError) else error)
-        self._pass_connection_on(state, lane)
+    async def _request(self, words: Words, limit_s: float, block_s: float) -> Reply:
+        return await (await self._call(limit_s)).request(words, block_s)
 
     async def _call(self, limit_s: float) -> Call:
         return Call(self, self._pool, await self._state(), time.monotonic() + limit_s)
@@ -287,32 +249,43 @@ class _LoopState(Connections):
         super().__init__(count)
         _idle_by_state[self] = self.idle
         self.lifetime = _disconnect_at_shutdown(self.idle)
-        self.loop = asyncio.get_running_loop()
-        self.queue = SendQueue(count)
 
-    async def wait_for_reply(self, lane: Lane, words: Words, end: float) -> Reply:
-        """Queues a command for the next pipeline. A caller that leaves ends only its own wait."""
-        command = Waiting(words, end, self.loop.create_future())
-        limit_s = end - time.monotonic()
-        timer: asyncio.TimerHandle
 
-        def check_turn() -> None:
-            nonlocal timer
-            if self.queue.withdraw(lane, command):
-                return command.finish(self.no_turn_error())
-            error = redis.TimeoutError(f"no answer within {limit_s:.3g} s")
-            timer = self.loop.call_later(end - time.monotonic(), command.finish, error)
+class _LoopGate:
+    """A caller costs one future, and all share the timer of the least patient."""
 
-        timer = self.loop.call_later(QUEUE_SHARE * limit_s, check_turn)
-        self.queue.add(lane, command)
-        try:
-            outcome = await command.outcome
-        finally:
-            timer.cancel()
-            self.queue.withdraw(lane, command)
-        if isinstance(outcome, Exception):
-            raise outcome
-        return outcome
+    def __init__(self) -> None:
+        self.is_open = False
+        self._loop = asyncio.get_running_loop()
+        self._ends: dict[asyncio.Future[bool], float] = {}
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_end = math.inf
+
+    def wait(self, end: float) -> asyncio.Future[bool]:
+        self._ends[woken := self._loop.create_future()] = end
+        if end < self._timer_end:
+            self._set_timer(end)
+        return woken
+
+    def open(self) -> None:
+        self.is_open = True
+        if not self._loop.is_closed():
+            self._wake_until(math.inf)
+
+    def _wake_until(self, end: float) -> None:
+        for woken, own_end in self._ends.items():
+            if own_end <= end and not woken.done():
+                woken.set_result(self.is_open)
+        self._ends = {} if self.is_open else {it: at for it, at in self._ends.items() if at > end}
+        self._set_timer(min(self._ends.values(), default=math.inf))
+
+    def _set_timer(self, end: float) -> None:
+        if self._timer:
+            self._timer.cancel()
+        self._timer, self._timer_end = None, end
+        if end < math.inf:
+            left_s = end + TIMER_SLACK_S - time.monotonic()
+            self._timer = self._loop.call_later(left_s, self._wake_until, end + TIMER_SLACK_S)
 
 
 async def _disconnect_at_shutdown(idle: deque[Connection]) -> AsyncIterator[None]:
@@ -387,7 +360,7 @@ async def _within[T](limit_s: float, work: Work[T], target: Target | None = None
     task = start_task(work)
     try:
         for wait_s in waits_until(time.monotonic() + limit_s, target):
-            await asyncio.wait([task], timeout=wait_s)
+            await _until_done(task, wait_s)
             if task.done():
                 break
         else:
@@ -396,6 +369,23 @@ async def _within[T](limit_s: float, work: Work[T], target: Target | None = None
         _abandon(task)
         raise
     return task.result()
+
+
+async def _until_done(task: asyncio.Task[Any], limit_s: float) -> None:
+    """Does `asyncio.wait` for one task, at half its cost."""
+    loop = task.get_loop()
+    woken = loop.create_future()
+
+    def wake(_task: object = None) -> None:
+        if not woken.done():
+            woken.set_result(None)
+
+    task.add_done_callback(wake)
+    timer = loop.call_later(limit_s, wake)
+    try:
+        await woken
+    finally:
+        timer.cancel()
 
 
 def _abandon(task: asyncio.Task[Any]) -> None:

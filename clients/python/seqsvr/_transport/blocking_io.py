@@ -23,11 +23,13 @@ from .io import (
     ABANDON_POLL_S,
     INFO,
     Connection,
+    Gate,
     Io,
     Link,
     PerProcess,
     Pool,
     Reply,
+    Route,
     Target,
     Words,
     Work,
@@ -68,18 +70,29 @@ def run[T](work: Work[T]) -> T:
 
 
 class BlockingIo:
+    is_blocking = True
+
     def __init__(
         self, get_redis: Callable[[], redis.Redis], guard: Guard, target: Target | None = None
     ) -> None:
         self.guard = guard
         self.target = target
         self._get_redis = get_redis
+        self.lanes: Callable[[], dict[object, Any]] = PerProcess(dict[object, Any]).get
 
-    async def request(
-        self, words: Words, *, limit_s: float, block_s: float, is_resend: bool
-    ) -> Reply:
-        if client := self._real_client():
-            return await self._call(client.connection_pool, limit_s).request(words, block_s)
+    async def route(self, limit_s: float) -> Route:
+        return Route(self)
+
+    def pool(self) -> Pool:
+        client = self._real_client()
+        return client.connection_pool if client else None
+
+    def new_gate(self) -> Gate:
+        return _ThreadGate()
+
+    async def request(self, words: Words, *, limit_s: float, block_s: float) -> Reply:
+        if pool := self.pool():
+            return await self._call(pool, limit_s).request(words, block_s)
         execute: Callable[..., Reply] = self._get_redis().execute_command
         if self.guard.cluster:
             raise UsageError(f"a client with `cluster` must get a redis.Redis, got {execute!r}")
@@ -99,6 +112,8 @@ class BlockingIo:
         if not hasattr(given := self._get_redis(), "execute_command"):
             raise UsageError(f"connection must be a redis.Redis, got {type(given)}")
         client = getattr(given.execute_command, "__self__", None)
+        if isinstance(client, redis.Redis):  # The search for valkey-py costs more than the rest.
+            return client
         return client if isinstance(client, or_valkey(redis.Redis)) else None
 
     def _call(self, pool: Pool, limit_s: float) -> Call:
@@ -186,6 +201,26 @@ class BlockingIo:
         return io.run_blocking(work)
 
 
+class _ThreadGate:
+    """Each thread wakes only the next one, so that they do not all compete for the GIL."""
+
+    def __init__(self) -> None:
+        self.is_open = False
+        self._baton: queue.SimpleQueue[None] = queue.SimpleQueue()
+
+    async def wait(self, end: float) -> bool:
+        try:
+            self._baton.get(timeout=max(0, end - time.monotonic()))
+        except queue.Empty:
+            return False
+        self._baton.put(None)
+        return True
+
+    def open(self) -> None:
+        self.is_open = True
+        self._baton.put(None)
+
+
 class _BlockingLink:
     def __init__(self, connection: Connection, address: str) -> None:
         self.address = address
@@ -253,8 +288,10 @@ class _DeadlineSocket:
             crowd.add(self)
             for wait_s in waits_until(self.end, self._target, check_every_s):
                 self._inner.settimeout(wait_s)
-                with contextlib.suppress(TimeoutError):
+                try:
                     return receive(*args)
+                except TimeoutError:
+                    continue
             raise TimeoutError
         finally:
             crowd.discard(self)

@@ -20,6 +20,7 @@ from .._errors import (
     or_valkey,
     with_code,
 )
+from .batcher import request_in_batch
 from .guard import Guard, RefusalTimer
 from .io import Io, Reply, Transport, Words
 
@@ -115,46 +116,41 @@ class Commands:
             raise ArgumentError(f"wait_s must be 0 to {STABLE_WAIT_MAX_S}, got {wait_s!r}")
         name = str(_encodable(counter))
 
-        async def attempt(left_s: float, is_resend: bool) -> Reply:
+        async def attempt(left_s: float) -> Reply:
             block_s = min(wait_s, max(0, left_s - self.timeout_s))
             block_ms = math.ceil(block_s * 1000)
             words = ("SEQ.STABLE", "BLOCK", block_ms, kind_of(counter), name, after)
-            return await self.request(words, limit_s=left_s, block_s=block_s, is_resend=is_resend)
+            return await self.request(words, limit_s=left_s, block_s=block_s)
 
         await self.migrate([counter])
         return stable_of(await self.retry(attempt, extra_s=wait_s), after)
 
-    async def send(self, *words: str | int) -> Reply:
-        return await self.retry(
-            lambda left_s, is_resend: self.request(words, limit_s=left_s, is_resend=is_resend)
-        )
+    async def send(self, *words: str | int | bytes) -> Reply:
+        return await self.retry(lambda left_s: self.request(words, limit_s=left_s))
 
-    async def request(
-        self, words: Words, *, limit_s: float, block_s: float = 0, is_resend: bool = False
-    ) -> Reply:
+    async def request(self, words: Words, *, limit_s: float, block_s: float = 0) -> Reply:
+        io, transport = self.io, self.transport
         try:
-            return await self.transport.request(
-                words, limit_s=limit_s, block_s=block_s, is_resend=is_resend
-            )
+            if not block_s and (pool := io.pool()):
+                return await request_in_batch(io, transport, pool, words, limit_s)
+            end = time.monotonic() + limit_s
+            route = await transport.route(limit_s)
+            work = route.io.request(words, limit_s=max(0, end - time.monotonic()), block_s=block_s)
+            return await route.noting_errors(work)
         except SeqError:
             raise
         except or_valkey(redis.RedisError) as error:
             raise with_code(error) from error
 
-    async def retry[T](
-        self, attempt: Callable[[float, bool], Awaitable[T]], *, extra_s: float = 0
-    ) -> T:
-        """Calls `attempt` with the seconds that are left, and with whether an earlier one failed.
-
-        Finally raises its last error.
-        """
+    async def retry[T](self, attempt: Callable[[float], Awaitable[T]], *, extra_s: float = 0) -> T:
+        """Calls `attempt` with the seconds that are left. Finally raises its last error."""
         left_s = self.timeout_s + extra_s
         end = time.monotonic() + left_s
         failure: SeqError | None = None
         refusal_timer = RefusalTimer(self.guard)
         while True:
             try:
-                return await attempt(left_s, failure is not None)
+                return await attempt(left_s)
             except SeqError as error:
                 if error.code not in RETRYABLE_CODES or refusal_timer.is_final(error):
                     raise

@@ -1,6 +1,5 @@
 """Opens and reuses the connections to one address, for threads and for asyncio alike."""
 
-import contextlib
 import math
 import time
 from collections import deque
@@ -44,6 +43,7 @@ ANSWER_MAX_S = 6
 """Replaces a missing `socket_timeout`. A node holds a command for 4.5 s at most."""
 ROUND_TRIP_MAX_S = 1
 """A caller with this much time left uses its new connection, however slow the handshake was."""
+NO_CONNECTION = "all max_connections stayed in use"
 
 
 class Driver(Io, Protocol):
@@ -59,10 +59,6 @@ class Driver(Io, Protocol):
     async def exchange(self, connection: Connection, words: Words, end: float) -> Reply: ...
 
     async def disconnect(self, connection: Connection) -> None: ...
-
-
-Exchange = Callable[[Connection, float], Work[Reply]]
-"""Sends commands on a connection, and reads all their replies before the given time."""
 
 
 def readers_share(count: int) -> int:
@@ -84,7 +80,7 @@ class Connections:
         """Returns the error for a caller that has waited too long for a connection."""
         if outage := self.outage:
             return outage.kind(outage.text)
-        return redis.TimeoutError("all max_connections stayed in use")
+        return redis.TimeoutError(NO_CONNECTION)
 
     async def close(self, io: Driver) -> None:
         for handshake in self.handshakes.copy():
@@ -108,7 +104,7 @@ class Call:
 
     async def request(self, words: Words, block_s: float) -> Reply:
         def send() -> Work[Reply]:
-            return self._in_turn(self.connections.commands, lambda: self.send(words))
+            return self._in_turn(self.connections.commands, lambda: self._send(words))
 
         if not block_s:
             # Readers beyond their share wait in a queue of their own, which writers pass.
@@ -119,15 +115,10 @@ class Call:
         connection = await self._in_turn(self.connections.connecting_polls, self._take)
         block_s = max(0, block_end - time.monotonic())
         words = (*words[:2], math.ceil(block_s * 1000), *words[3:])
-        return await self._use(connection, self._exchange_of(words), block_s)
+        return await self._use(connection, words, block_s)
 
-    def send(self, words: Words) -> Work[Reply]:
-        """Sends a command whose caller has a turn."""
-        return self.run(self._exchange_of(words))
-
-    async def run(self, exchange: Exchange) -> Reply:
-        """Runs an exchange on a checked connection. The caller must have a turn."""
-        return await self._use(await self._take(), exchange, 0)
+    async def _send(self, words: Words) -> Reply:
+        return await self._use(await self._take(), words, 0)
 
     async def open(self, *, is_link: bool) -> Connection:
         """Connects in the background. If the caller leaves, the next one gets the connection."""
@@ -217,17 +208,14 @@ class Call:
         info = await info_from(self._address(), self.io.exchange(connection, INFO, end))
         self.io.guard.admit(connection, self._address(), info)
 
-    def _exchange_of(self, words: Words) -> Exchange:
-        return lambda connection, end: self.io.exchange(connection, words, end)
-
-    async def _use(self, connection: Connection, exchange: Exchange, block_s: float) -> Reply:
+    async def _use(self, connection: Connection, words: Words, block_s: float) -> Reply:
         end = min(self.end, time.monotonic() + self._answer_s() + block_s)
         # After an interruption the reply is still due, and the next command must NEVER get it.
         is_usable = False
         try:
             if not self.io.guard.trusts(connection):
                 await self._identify(connection, end)
-            reply = await exchange(connection, end)
+            reply = await self.io.exchange(connection, words, end)
             self.io.guard.confirm(connection)
             is_usable = True
             return reply
@@ -279,6 +267,7 @@ class _Outage:
 
 
 def _pop(connections: deque[Connection]) -> Connection:
-    with contextlib.suppress(IndexError):
+    try:
         return connections.pop()
-    return None
+    except IndexError:
+        return None

@@ -1,5 +1,6 @@
 """Sends commands and subscriptions to the best of several nodes."""
 
+import functools
 import random
 import threading
 import time
@@ -8,9 +9,9 @@ from collections.abc import Callable, Iterable
 
 import redis
 
-from .._errors import or_valkey, with_code
+from .._errors import or_valkey
 from .guard import Guard
-from .io import Io, Link, Moved, PerProcess, Reply, Target, Words, Work, text_of
+from .io import Io, Link, Moved, PerProcess, Reply, Route, Target, Words, Work, text_of
 from .monitor import Monitor
 from .nodes import Node, Nodes, parse_addresses
 
@@ -38,20 +39,16 @@ class Failover[NodeIo: Io]:
         self._monitors: weakref.WeakSet[Monitor] = weakref.WeakSet()
         weakref.finalize(self, _abandon_all, self._monitors).atexit = False
 
-    async def request(
-        self, words: Words, *, limit_s: float, block_s: float, is_resend: bool
-    ) -> Reply:
-        state, end = self._state.get(), time.monotonic() + limit_s
+    async def route(self, limit_s: float) -> Route:
+        state = self._state.get()
         await self._started_monitor(state, limit_s)
-        node, left_s = state.nodes.usable(), max(0, end - time.monotonic())
-        work = state.ios[node].request(words, limit_s=left_s, block_s=block_s, is_resend=is_resend)
-        return await state.noting_errors(node, work)
+        return state.routes[state.nodes.usable()]
 
     async def open_link(self, limit_s: float) -> Link:
         state = self._state.get()
         monitor = await self._started_monitor(state, limit_s)
         node = state.nodes.usable()
-        link = await state.noting_errors(node, state.ios[node].open_link(limit_s))
+        link = await state.routes[node].noting_errors(state.ios[node].open_link(limit_s))
         return _NodeLink(link, state, node, monitor)
 
     async def stop(self) -> Iterable[NodeIo]:
@@ -83,16 +80,16 @@ class _State[NodeIo: Io]:
         self.lock = threading.RLock()
         self.nodes = nodes
         self.ios = {node: io_of(node) for node in self.nodes.listed}
+        self.routes = {
+            node: Route(io, functools.partial(_note_unavailable, nodes, self.lock, node))
+            for node, io in self.ios.items()
+        }
         self.monitor: Monitor | None = None
 
-    async def noting_errors[T](self, node: Node, work: Work[T]) -> T:
-        try:
-            return await work
-        except or_valkey(redis.RedisError) as error:
-            if with_code(error).code == "UNAVAILABLE":
-                with self.lock:
-                    self.nodes.note_unavailable(node)
-            raise
+
+def _note_unavailable(nodes: Nodes, lock: threading.RLock, node: Node) -> None:
+    with lock:
+        nodes.note_unavailable(node)
 
 
 def _abandon_all(monitors: Iterable[Monitor]) -> None:
@@ -125,7 +122,7 @@ class _NodeLink[NodeIo: Io]:
         elif not self._stays():
             raise Moved
         work = self._moving_on_error(self._link.receive(limit_s))
-        reply = await self._state.noting_errors(self._node, work)
+        reply = await self._state.routes[self._node].noting_errors(work)
         if isinstance(reply, list) and text_of(reply[0]) == "message":
             self._has_delivered = True
         return reply

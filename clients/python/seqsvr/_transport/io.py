@@ -7,17 +7,17 @@ suspends, so the blocking client runs the same coroutines without an event loop.
 import functools
 import os
 import time
-from collections.abc import Callable, Coroutine, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 import redis.asyncio
 
-from .._errors import expecting_seqsvr, is_unsupported, or_valkey
+from .._errors import expecting_seqsvr, is_unsupported, or_valkey, with_code
 from .._waiting import Latch
 
 type Work[T] = Coroutine[Any, Any, T]
-Words = Sequence[str | int]
+Words = Sequence[str | int | bytes]
 Reply = Any
 Connection = Any
 Pool = Any
@@ -63,19 +63,60 @@ class Link(Protocol):
     async def close(self) -> None: ...
 
 
-class Transport(Protocol):
-    async def request(
-        self, words: Words, *, limit_s: float, block_s: float, is_resend: bool
-    ) -> Reply:
-        """Sends a command once. `limit_s` includes connecting and the `block_s` of a long poll.
+class Gate(Protocol):
+    """Holds the callers of one batch. It costs each of them less than a `Latch` would."""
 
-        The third word of a long poll is that time in ms, and shrinks by the time spent connecting.
-        """
+    is_open: bool
+
+    def wait(self, end: float) -> Awaitable[bool]:
+        """Returns whether the gate has opened before that time."""
+
+    def open(self) -> None:
+        """May be repeated."""
+
+
+class Route(NamedTuple):
+    """Leads to one address."""
+
+    io: Io
+    on_unavailable: Callable[[], None] | None = None
+
+    async def noting_errors[T](self, work: Work[T]) -> T:
+        try:
+            return await work
+        except or_valkey(redis.RedisError) as error:
+            self.note_error(error)
+            raise
+
+    def note_error(self, error: Exception) -> None:
+        if self.on_unavailable and with_code(error).code == "UNAVAILABLE":
+            self.on_unavailable()
+
+
+class Transport(Protocol):
+    async def route(self, limit_s: float) -> Route:
+        """Returns the way to the chosen node."""
 
     async def open_link(self, limit_s: float) -> Link: ...
 
 
 class Io(Transport, Protocol):
+    is_blocking: bool
+
+    async def request(self, words: Words, *, limit_s: float, block_s: float) -> Reply:
+        """Sends a command once. `limit_s` includes connecting and the `block_s` of a long poll.
+
+        The third word of a long poll is that time in ms, and shrinks by the time spent connecting.
+        """
+
+    def pool(self) -> Pool:
+        """Returns None if a mock or a wrapper stands in for the application's Redis client."""
+
+    def lanes(self) -> dict[object, Any]:
+        """Returns the batcher's lanes for the calling process or event loop."""
+
+    def new_gate(self) -> Gate: ...
+
     async def sleep(self, seconds: float) -> None: ...
 
     async def wait(self, latch: Latch[Any], limit_s: float, *others: Latch[Any]) -> None:
@@ -107,7 +148,9 @@ class Io(Transport, Protocol):
 
 
 def is_from_reader(words: Words) -> bool:
-    return words[0] == "SEQ.STABLE"
+    """A batch has the calls of only readers or of none."""
+    first = words[1] if words[0] == "SEQ.BATCH" else words[0]
+    return first.startswith(b"SEQ.STABLE") if isinstance(first, bytes) else first == "SEQ.STABLE"
 
 
 def check_not_abandoned(target: Target | None) -> None:
