@@ -5,8 +5,6 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import io.lettuce.core.RedisChannelHandler;
 import io.lettuce.core.RedisConnectionStateListener;
 import io.lettuce.core.api.StatefulRedisConnection;
-import io.lettuce.core.codec.StringCodec;
-import io.lettuce.core.output.NestedMultiOutput;
 import io.lettuce.core.protocol.CommandArgs;
 import io.lettuce.core.protocol.CommandType;
 import io.lettuce.core.protocol.ProtocolKeyword;
@@ -26,11 +24,14 @@ final class Connection<Redis extends StatefulRedisConnection<String, String>> {
     RESERVE,
     SETTLE,
     CANCEL,
-    STABLE;
+    STABLE,
+    BATCH;
+
+    private final byte[] bytes = ("SEQ." + name()).getBytes(UTF_8);
 
     @Override
     public byte[] getBytes() {
-      return ("SEQ." + name()).getBytes(UTF_8);
+      return bytes;
     }
   }
 
@@ -42,13 +43,10 @@ final class Connection<Redis extends StatefulRedisConnection<String, String>> {
   /** How long that INFO took, or 0 once a command has succeeded. */
   volatile long roundTripNs;
 
-  /** The calls that use it. The lock of its pool guards this. */
-  int borrowerCount;
-
-  /** The lane of those calls. The lock of its pool guards this too. */
+  /** The lane of the batch or long poll that uses it. The lock of its pool guards this. */
   Pool.Lane lane;
 
-  /** Makes its pool close it, once the other calls on it have ended. */
+  /** Makes its pool close it. */
   volatile boolean hasFailed;
 
   /** Done once either side has closed it. */
@@ -67,11 +65,8 @@ final class Connection<Redis extends StatefulRedisConnection<String, String>> {
     if (!redis.isOpen()) close();
   }
 
-  CompletableFuture<List<Object>> send(Command command, List<String> words) {
-    var output =
-        command == Command.STABLE ? new StableRows() : new NestedMultiOutput<>(StringCodec.UTF8);
-    var args = new CommandArgs<>(StringCodec.UTF8).addValues(words);
-    return redis.async().dispatch(command, output, args).toCompletableFuture();
+  CompletableFuture<List<Object>> send(Command command, CommandArgs<String, String> args) {
+    return redis.async().dispatch(command, new StableRows(), args).toCompletableFuture();
   }
 
   CompletableFuture<Health> checkHealth() {

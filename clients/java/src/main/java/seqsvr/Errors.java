@@ -40,6 +40,20 @@ final class Errors {
     return new Failed(code, "the connection failed: " + error, error);
   }
 
+  /** Returns the error of a batch for one of its callers, with that caller's stack. */
+  static RuntimeException copyOf(Throwable error) {
+    String message = error.getMessage();
+    return switch (error) {
+      case WrongCluster _ -> new WrongCluster(message);
+      case NotConnected it -> new NotConnected(it.code(), message, it.getCause());
+      case Loading it -> new Loading(it.code(), message, it.getCause());
+      case Refused it -> new Refused(it.code(), message, it.getCause());
+      case Failed it -> new Failed(it.code(), message, it.getCause());
+      case RuntimeException it -> it;
+      default -> of(error);
+    };
+  }
+
   /** Returns whether the same command may succeed later. */
   static boolean isTransient(RedisException error) {
     return error instanceof SeqError coded && TRANSIENT_CODES.contains(coded.code());

@@ -6,6 +6,8 @@ import io.lettuce.core.RedisClient;
 import io.lettuce.core.RedisCommandExecutionException;
 import io.lettuce.core.RedisException;
 import io.lettuce.core.api.StatefulRedisConnection;
+import io.lettuce.core.codec.StringCodec;
+import io.lettuce.core.protocol.CommandArgs;
 import io.lettuce.core.pubsub.StatefulRedisPubSubConnection;
 import java.util.HashMap;
 import java.util.List;
@@ -19,6 +21,7 @@ import java.util.concurrent.SynchronousQueue;
 import java.util.concurrent.ThreadFactory;
 import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeoutException;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Supplier;
 import seqsvr.Connection.Command;
 
@@ -50,12 +53,16 @@ final class Gateway {
 
   final Nodes nodes;
   private final RedisClient redis;
+  private final Map<Node, Batcher> batchers = new HashMap<>();
   private final Map<Node, Pool> commandPools = new HashMap<>();
 
   /** Long polls have their own connections, so that they cannot starve other calls. */
   private final Map<Node, Pool> pollPools = new HashMap<>();
 
   private Monitor monitor;
+
+  /** The calls of nextAsync that have not ended. */
+  final AtomicInteger asyncCount = new AtomicInteger();
 
   /** Sends the cancels of callers that have no time left. At its limit, reservations expire. */
   final ThreadPoolExecutor cancels =
@@ -83,6 +90,7 @@ final class Gateway {
     this.redis = redis;
     cancels.allowCoreThreadTimeOut(true);
     for (Node node : nodes) {
+      batchers.put(node, new Batcher(this, node));
       commandPools.put(node, new Pool(Pool.Limits.COMMANDS, () -> connect(node)));
       pollPools.put(node, new Pool(Pool.Limits.LONG_POLLS, () -> connect(node)));
     }
@@ -131,9 +139,28 @@ final class Gateway {
       Deadline deadline,
       long blockMs) {
     Node node = awaitNode(chosen, deadline);
-    Pool pool = poolOf(node, blockMs);
-    Loan loan = take(node, pool, pool.take(command), deadline);
-    return receive(loan, dispatch(loan, command, words), deadline.atMostMs(blockMs + REPLY_MAX_MS));
+    if (blockMs == 0) return batchers.get(node).send(command, words, deadline);
+    Loan loan = take(node, pollPools.get(node), false, deadline);
+    var sent = dispatch(loan, command, new CommandArgs<>(StringCodec.UTF8).addValues(words));
+    return receive(loan, sent, deadline.atMostMs(blockMs + REPLY_MAX_MS));
+  }
+
+  /** Calls can join the batch until it has a connection. */
+  List<?> sendBatch(Node node, Batcher.Batch batch, boolean isReader) {
+    Loan loan = take(node, poolOf(node), isReader, batch.deadline);
+    byte[] packed = batch.seal();
+    if (packed.length == 0) {
+      loan.pool.giveBack(loan.connection);
+      return List.of();
+    }
+    var sent = dispatch(loan, Command.BATCH, new CommandArgs<>(StringCodec.UTF8).add(packed));
+    try {
+      return receive(loan, sent, batch.deadline.atMostMs(REPLY_MAX_MS));
+    } catch (Errors.Refused error) {
+      if (!error.getMessage().startsWith("REFUSED unknown command")) throw error;
+      String message = "this library needs nodes of 0.13.0 or later, so upgrade " + node + " first";
+      throw new Errors.Refused("PROTOCOL", message, error);
+    }
   }
 
   private static Node awaitNode(CompletableFuture<Node> chosen, Deadline deadline) {
@@ -143,15 +170,16 @@ final class Gateway {
     return chosen.join();
   }
 
-  Pool poolOf(Node node, long blockMs) {
-    return (blockMs == 0 ? commandPools : pollPools).get(node);
+  Pool poolOf(Node node) {
+    return commandPools.get(node);
   }
 
   /** Sends a command. Unless this throws, the caller must {@link #receive} the reply. */
-  private CompletableFuture<List<Object>> dispatch(Loan loan, Command command, List<String> words) {
+  private CompletableFuture<List<Object>> dispatch(
+      Loan loan, Command command, CommandArgs<String, String> args) {
     try {
       nodes.requireAccepted(loan.node, loan.connection.report);
-      return loan.connection.send(command, words);
+      return loan.connection.send(command, args);
     } catch (RedisException error) {
       return CompletableFuture.failedFuture(error);
     } catch (RuntimeException | Error error) {
@@ -171,7 +199,7 @@ final class Gateway {
       return reply;
     } catch (CompletionException | RedisException error) {
       RedisException coded = noteError(node, error);
-      // One caller's invalid argument must not cost the others a handshake.
+      // An invalid argument must not cost the next caller a handshake.
       if (!(coded instanceof Errors.Refused refusal) || refusal.code().equals("UNAUTHENTICATED"))
         connection.hasFailed = true;
       // Unless the node has replied, its idle connections probably have the same fault.
@@ -228,8 +256,8 @@ final class Gateway {
     return open(node, () -> node.uri == null ? redis.connect() : redis.connect(node.uri));
   }
 
-  private Loan take(
-      Node node, Pool pool, CompletableFuture<Connection<?>> turn, Deadline deadline) {
+  private Loan take(Node node, Pool pool, boolean isReader, Deadline deadline) {
+    CompletableFuture<Connection<?>> turn = pool.take(isReader);
     try {
       if (turn.isDone()) return new Loan(node, pool, turn.join());
       Connection<?> connection = node.await(turn, deadline.firstShare(QUEUE_SHARE));
@@ -238,13 +266,16 @@ final class Gateway {
       throw new CompletionException(new TimeoutException());
     } catch (CompletionException error) {
       pool.withdraw(turn);
-      if (error.getCause() instanceof TimeoutException cause)
-        throw nodes.explain(
-            new Errors.NotConnected("TIMEOUT", "no connection was available in time", cause));
+      if (error.getCause() instanceof TimeoutException cause) throw noConnection(cause);
       // The Redis client has been shut down, or has no address.
       if (error.getCause() instanceof IllegalStateException cause) throw cause;
       throw nodes.explain(noteError(node, error));
     }
+  }
+
+  RedisException noConnection(Throwable cause) {
+    return nodes.explain(
+        new Errors.NotConnected("TIMEOUT", "no connection was available in time", cause));
   }
 
   /** Connects, and checks the node's identity BEFORE any other command is sent. */
@@ -269,7 +300,7 @@ final class Gateway {
     });
   }
 
-  private RedisException noteError(Node node, Throwable cause) {
+  RedisException noteError(Node node, Throwable cause) {
     RedisException error = Errors.of(cause);
     if ("UNAVAILABLE".equals(SeqError.codeOf(error))) nodes.noteUnavailable(node);
     return error;

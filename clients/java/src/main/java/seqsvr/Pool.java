@@ -7,17 +7,13 @@ import java.util.Deque;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
 import java.util.function.Supplier;
-import seqsvr.Connection.Command;
 
 /**
- * Lends connections to one node, in order of arrival. Each call has one to itself, because a slow
- * reply would delay those behind it. A caller takes whichever is free first, so it does not depend
- * on a TLS handshake, which costs as much as thousands of calls.
+ * Lends connections to one node, in order of arrival. Each batch or long poll has one to itself,
+ * because a slow reply would delay those behind it. It takes whichever is free first, so it does
+ * not depend on a TLS handshake, which costs as much as thousands of calls.
  *
- * <p>A crowd that exceeds the pool would have to wait behind slow replies anyway. It shares one
- * connection instead, which is much cheaper, until that is unused or has failed.
- *
- * <p>Readers and writers wait in separate lanes, which take turns and never share a connection.
+ * <p>Readers and writers wait in separate lanes, which take turns.
  */
 final class Pool {
   /** With the health check and a few followers, a client stays within 64 connections to a node. */
@@ -25,12 +21,6 @@ final class Pool {
 
   /** Readers leave the other connections to writers. */
   static final int READERS_MAX = REUSED_MAX * 3 / 4;
-
-  /**
-   * Further readers of a crowd wait for a place on its connection. Their commands would otherwise
-   * fill the queue of a thread of Lettuce, which also serves the writers' connections.
-   */
-  static final int SHARING_READERS_MAX = 1_000;
 
   /** A slower handshake fails the waiting attempts. If it still succeeds, it serves later ones. */
   private static final long CONNECT_MAX_MS = 5_000;
@@ -50,16 +40,16 @@ final class Pool {
    * After a handshake, the pool does not grow for {@code pauseFactor} times as long as that took,
    * unless it is stalled. A burst would otherwise spend its CPU time on handshakes.
    */
-  record Limits(int connectionsMax, int handshakesMax, int pauseFactor, boolean mayShare) {
-    static final Limits COMMANDS = new Limits(REUSED_MAX, 1, 9, true);
-    static final Limits LONG_POLLS = new Limits(10_000, 8, 0, false);
+  record Limits(int connectionsMax, int handshakesMax, int pauseFactor) {
+    static final Limits COMMANDS = new Limits(REUSED_MAX, 1, 9);
+    static final Limits LONG_POLLS = new Limits(10_000, 8, 0);
   }
 
   private final Limits limits;
   private final Supplier<CompletableFuture<? extends Connection<?>>> connect;
   private final Deque<Connection<?>> idle = new ArrayDeque<>();
 
-  private final Lane readers = new Lane(READERS_MAX, SHARING_READERS_MAX);
+  private final Lane readers = new Lane(READERS_MAX);
 
   /** It also has the long polls, in their own pool. */
   private final Lane writers;
@@ -81,15 +71,12 @@ final class Pool {
   Pool(Limits limits, Supplier<CompletableFuture<? extends Connection<?>>> connect) {
     this.limits = limits;
     this.connect = connect;
-    writers = new Lane(limits.connectionsMax, Integer.MAX_VALUE);
+    writers = new Lane(limits.connectionsMax);
   }
 
   /** The caller must {@link #giveBack} the connection, also a closed one, or {@link #withdraw}. */
-  synchronized CompletableFuture<Connection<?>> take(Command command) {
-    Lane lane = command == Command.STABLE && limits.mayShare ? readers : writers;
-    lane.isOrdered = command == Command.NEXT;
-    if (lane.isSharing() && lane.shared.borrowerCount < lane.sharingMax)
-      return CompletableFuture.completedFuture(lane.lend(lane.shared));
+  synchronized CompletableFuture<Connection<?>> take(boolean isReader) {
+    Lane lane = isReader ? readers : writers;
     for (Connection<?> connection; lane.hasRoom() && (connection = idle.pollLast()) != null; size--)
       if (!connection.isClosed()) return CompletableFuture.completedFuture(lane.lend(connection));
     var turn = new CompletableFuture<Connection<?>>();
@@ -105,13 +92,8 @@ final class Pool {
 
   synchronized void giveBack(Connection<?> connection) {
     quietChecks = 0;
-    Lane lane = connection.lane;
-    if (connection == lane.shared && lane.isSharing()) lane.lendToNext(connection);
-    if (--connection.borrowerCount == 0) {
-      lane.lentCount--;
-      if (connection == lane.shared) lane.shared = null;
-      offer(connection);
-    }
+    connection.lane.lentCount--;
+    offer(connection);
     // Readers may have waited beside idle connections, for their own ones that have now failed.
     while (wantedCount() > 0 && !idle.isEmpty()) offer(idle.pollLast());
     grow();
@@ -138,10 +120,7 @@ final class Pool {
       idle.add(connection);
     } else {
       Lane lane = nextLane();
-      boolean isCrowd = limits.mayShare && lane.isCrowdFor(connection);
-      if (isCrowd) lane.shared = connection;
-      int count = isCrowd ? Math.min(lane.waiting.size(), lane.sharingMax) : 1;
-      for (; count > 0; count--) lane.lendToNext(connection);
+      lane.waiting.poll().complete(lane.lend(connection));
     }
   }
 
@@ -158,8 +137,7 @@ final class Pool {
   private void grow() {
     while (size < limits.connectionsMax
         && handshakeCount < Math.min(wantedCount(), isFailing ? 1 : limits.handshakesMax)) {
-      boolean isShutOut = writers.isShutOutBy(readers) || readers.isShutOutBy(writers);
-      boolean isUrgent = !isFailing && (size == 0 || isShutOut || quietChecks >= STALL_CHECKS);
+      boolean isUrgent = !isFailing && (size == 0 || quietChecks >= STALL_CHECKS);
       if (!isUrgent && !pauseEnd.hasPassed()) {
         if (!isCheckScheduled) STALL_TIMER.execute(this::checkForStall);
         isCheckScheduled = true;
@@ -213,55 +191,27 @@ final class Pool {
 
   /** The callers of one kind, and the connections that they hold. */
   static final class Lane {
-    /** It has at most one entry for each blocked thread and each device of a feed. */
+    /** It has at most one entry for each batch and each long poll. */
     private final Deque<CompletableFuture<Connection<?>>> waiting = new ArrayDeque<>();
 
     private final int lentMax;
-    private final int sharingMax;
     private int lentCount;
-    private Connection<?> shared;
 
-    /** Whether the newest caller's command must follow earlier ones for its counter. */
-    private boolean isOrdered;
-
-    private Lane(int lentMax, int sharingMax) {
+    private Lane(int lentMax) {
       this.lentMax = lentMax;
-      this.sharingMax = sharingMax;
-    }
-
-    /**
-     * Ordered commands that are forwarded can take two round trips on a shared connection. Sharing
-     * is then faster only if more callers wait than one round trip of the whole pool serves.
-     */
-    private boolean isCrowdFor(Connection<?> connection) {
-      boolean isSlower = isOrdered && connection.report.rank() == Health.Rank.READY;
-      return waiting.size() + (isSlower ? 0 : lentCount) > lentMax;
-    }
-
-    private boolean isSharing() {
-      return shared != null && shared.isReusable();
     }
 
     private boolean hasRoom() {
-      return lentCount < lentMax && !isSharing();
+      return lentCount < lentMax;
     }
 
     /** Returns how many further connections its waiting callers may use. */
     private int wantedCount() {
-      return hasRoom() ? Math.min(waiting.size(), lentMax - lentCount) : 0;
-    }
-
-    /** A crowd's connection may stay in use for long, so waiting for it is no alternative. */
-    private boolean isShutOutBy(Lane other) {
-      return lentCount == 0 && !waiting.isEmpty() && other.isSharing();
-    }
-
-    private void lendToNext(Connection<?> connection) {
-      if (!waiting.isEmpty()) waiting.poll().complete(lend(connection));
+      return Math.min(waiting.size(), lentMax - lentCount);
     }
 
     private Connection<?> lend(Connection<?> connection) {
-      if (connection.borrowerCount++ == 0) lentCount++;
+      lentCount++;
       connection.lane = this;
       return connection;
     }

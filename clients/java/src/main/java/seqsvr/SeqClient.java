@@ -12,11 +12,13 @@ import java.util.EnumSet;
 import java.util.List;
 import java.util.Objects;
 import java.util.Set;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
 import java.util.function.Function;
+import java.util.function.Supplier;
 import java.util.function.ToLongFunction;
 import seqsvr.Connection.Command;
 
@@ -29,6 +31,7 @@ import seqsvr.Connection.Command;
 public final class SeqClient implements AutoCloseable {
   static final System.Logger LOG = System.getLogger("seqsvr");
   private static final long DEFAULT_TIMEOUT_MS = 30_000;
+  static final int ASYNC_CALLS_MAX = 100_000;
   private static final Duration TIMEOUT_MAX = Duration.ofDays(1);
   private static final Duration STABLE_WAIT_MAX = Duration.ofSeconds(60);
   private static final String NO_CALLBACK = "the callback must not be null";
@@ -339,18 +342,40 @@ public final class SeqClient implements AutoCloseable {
 
   /** Returns a number above all earlier ones. Use write if the counter has readers. */
   public long next(Counter counter) {
-    return number(Command.NEXT, counter);
+    return number(Command.NEXT, counter, deadline());
+  }
+
+  /**
+   * Does {@link #next} on a virtual thread, which also completes the future. Every error fails that
+   * future, with RESOURCE_EXHAUSTED while 100,000 such calls wait. Cancelling it skips a number.
+   */
+  public CompletableFuture<Long> nextAsync(Counter counter) {
+    if (gateway.asyncCount.getAndIncrement() >= ASYNC_CALLS_MAX) {
+      gateway.asyncCount.decrementAndGet();
+      String message = ASYNC_CALLS_MAX + " calls of nextAsync already wait";
+      return CompletableFuture.failedFuture(new Errors.Failed("RESOURCE_EXHAUSTED", message, null));
+    }
+    Deadline deadline = deadline();
+    Supplier<Long> call =
+        () -> {
+          try {
+            return number(Command.NEXT, counter, deadline);
+          } finally {
+            gateway.asyncCount.decrementAndGet();
+          }
+        };
+    return CompletableFuture.supplyAsync(call, Thread::startVirtualThread);
   }
 
   /** Returns 1 to 1,000,000 consecutive numbers above all earlier ones. */
   public SeqRange nextRange(Counter counter, int count) {
-    long last = number(Command.NEXT, counter, "COUNT", Integer.toString(count));
+    long last = number(Command.NEXT, counter, deadline(), "COUNT", Integer.toString(count));
     return new SeqRange(last - count + 1, last);
   }
 
   /** Advances a counter to at least {@code to}, by at most 2^40 by default. Returns its value. */
   public long advance(Counter counter, long to) {
-    return number(Command.ADVANCE, counter, Long.toString(to));
+    return number(Command.ADVANCE, counter, deadline(), Long.toString(to));
   }
 
   /**
@@ -551,11 +576,11 @@ public final class SeqClient implements AutoCloseable {
     return all;
   }
 
-  private long number(Command command, Counter counter, String... rest) {
+  private long number(Command command, Counter counter, Deadline deadline, String... rest) {
     counter.requireWellFormed();
     var words = new ArrayList<>(List.of(counter.kind(), counter.name()));
     words.addAll(List.of(rest));
-    return Long.parseLong((String) gateway.send(command, words, deadline()).getFirst());
+    return Long.parseLong((String) gateway.send(command, words, deadline).getFirst());
   }
 
   private List<Counter> groupOf(List<Counter> counters) {

@@ -9,8 +9,8 @@ import java.nio.ByteBuffer;
 import java.util.List;
 
 /**
- * Decodes the reply to SEQ.STABLE. It keeps the error of one counter in that counter's row, where
- * Lettuce would fail the whole command with it.
+ * Decodes the reply to SEQ.STABLE, or to a batch that may have it. It keeps the error of one
+ * counter in that counter's row, where Lettuce would fail the whole command with it.
  */
 final class StableRows extends NestedMultiOutput<String, String> {
   private boolean isList;

@@ -254,7 +254,7 @@ class FailoverTest extends ClientFixture {
         var follower = new Follower(own, Runnable::run)) {
       follower.add(A, 0, range -> saved.add(range.upTo()), error -> saved.add(-1L));
       own.next(A);
-      until(() -> count("PING") >= 2 && spans.contains("next"));
+      until(() -> count("PING") >= 2 && spans.contains("batch"));
       assertFalse(spans.contains("info") || spans.contains("ping"), spans::toString);
     } finally {
       resources.shutdown();

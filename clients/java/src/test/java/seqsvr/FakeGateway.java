@@ -1,5 +1,6 @@
 package seqsvr;
 
+import static java.nio.charset.StandardCharsets.ISO_8859_1;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.io.BufferedReader;
@@ -29,13 +30,14 @@ final class FakeGateway {
 
   volatile String info = PinTest.infoOf("a/1/");
   volatile boolean isFrozen;
+  final Queue<Integer> batchSizes = new ConcurrentLinkedQueue<>();
 
   private final ServerSocket server = new ServerSocket(0, 0, InetAddress.getByName("127.0.0.1"));
   private final List<Socket> sockets = new CopyOnWriteArrayList<>();
   private final Queue<List<String>> commands = new ConcurrentLinkedQueue<>();
   private final Map<String, Queue<String>> scripts = new ConcurrentHashMap<>();
   private final Map<String, Socket> subscribers = new HashMap<>();
-  private final List<Socket> silenced = new ArrayList<>();
+  private final Map<Socket, List<String>> silenced = new HashMap<>();
   private long lastSeq;
   private String state = "1 1";
 
@@ -85,7 +87,12 @@ final class FakeGateway {
 
   /** Sends a late reply to each command that got SILENCE. */
   synchronized void breakSilence(String reply) throws IOException {
-    for (Socket socket : silenced) socket.getOutputStream().write(reply.getBytes(UTF_8));
+    for (var entry : silenced.entrySet()) {
+      List<String> replies = entry.getValue();
+      if (replies != null) replies.replaceAll(it -> it.equals(SILENCE) ? reply : it);
+      String whole = replies == null ? reply : joined(replies);
+      entry.getKey().getOutputStream().write(whole.getBytes(UTF_8));
+    }
     silenced.clear();
   }
 
@@ -129,7 +136,7 @@ final class FakeGateway {
 
   private void serve(Socket socket) {
     try (socket) {
-      var lines = new BufferedReader(new InputStreamReader(socket.getInputStream(), UTF_8));
+      var lines = new BufferedReader(new InputStreamReader(socket.getInputStream(), ISO_8859_1));
       boolean isSilent = false;
       for (String head; (head = lines.readLine()) != null; ) {
         List<String> words = new ArrayList<>();
@@ -140,11 +147,12 @@ final class FakeGateway {
         if (isSilent || isFrozen) continue;
         synchronized (this) {
           if (socket.isClosed()) return; // A blocked read may still return data after a disconnect.
-          commands.add(words);
-          String reply = replyTo(words, socket);
+          boolean isBatch = words.get(0).equals("SEQ.BATCH") && !scripts.containsKey("SEQ.BATCH");
+          List<String> replies = isBatch ? repliesToBatch(words.get(1)) : null;
+          String reply = isBatch ? joined(replies) : replyTo(words, socket);
           if (reply.equals(HANG_UP)) return;
           isSilent = reply.equals(SILENCE);
-          if (isSilent) silenced.add(socket);
+          if (isSilent) silenced.put(socket, replies);
           socket.getOutputStream().write(reply.getBytes(UTF_8));
         }
       }
@@ -153,7 +161,28 @@ final class FakeGateway {
     }
   }
 
-  private String replyTo(List<String> words, Socket socket) {
+  /** Answers each call as a command. One with a receipt is scripted and listed under that. */
+  private List<String> repliesToBatch(String packed) {
+    List<String> replies = new ArrayList<>();
+    for (String call : packed.split("\u00ff"))
+      replies.add(replyTo(List.of(call.split("\u00fe", -1)), null));
+    batchSizes.add(replies.size());
+    return replies;
+  }
+
+  private static String joined(List<String> replies) {
+    var whole = new StringBuilder("*" + replies.size() + "\r\n");
+    for (String reply : replies) {
+      if (reply.equals(HANG_UP) || reply.equals(SILENCE) || reply.startsWith("-NOAUTH"))
+        return reply;
+      whole.append(reply.startsWith("-") ? "+!" + reply.substring(1) : reply);
+    }
+    return whole.toString();
+  }
+
+  private String replyTo(List<String> bytes, Socket socket) {
+    var words = bytes.stream().map(it -> new String(it.getBytes(ISO_8859_1), UTF_8)).toList();
+    commands.add(words);
     Queue<String> script = scripts.get(words.get(0));
     if (script != null && !script.isEmpty()) return script.remove();
     return switch (words.get(0)) {

@@ -8,9 +8,6 @@ import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
-import static seqsvr.Connection.Command.NEXT;
-import static seqsvr.Connection.Command.RESERVE;
-import static seqsvr.Connection.Command.STABLE;
 import static seqsvr.FakeGateway.HANG_UP;
 import static seqsvr.FakeGateway.LASTS_MS;
 import static seqsvr.FakeGateway.SILENCE;
@@ -22,6 +19,8 @@ import io.lettuce.core.RedisConnectionException;
 import io.lettuce.core.RedisException;
 import io.lettuce.core.RedisLoadingException;
 import io.lettuce.core.RedisURI;
+import io.lettuce.core.codec.StringCodec;
+import io.lettuce.core.protocol.CommandArgs;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -29,7 +28,7 @@ import java.util.Collections;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
-import java.util.function.Supplier;
+import java.util.concurrent.FutureTask;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
@@ -39,7 +38,9 @@ import seqsvr.SeqClient.Numbered;
 
 class SeqClientTest extends ClientFixture {
   private static final Duration SHORT = Duration.ofMillis(200);
-  private static final Pool.Limits UNPACED = new Pool.Limits(Pool.REUSED_MAX, 1, 0, true);
+  private static final boolean READER = true;
+  private static final boolean WRITER = false;
+  private static final Pool.Limits UNPACED = new Pool.Limits(Pool.REUSED_MAX, 1, 0);
 
   @Test
   void droppedClientClosesItsConnectionsUnlessACopyIsInUse() throws Exception {
@@ -99,16 +100,20 @@ class SeqClientTest extends ClientFixture {
   void connectionFailsItsCommandInsteadOfReplayingIt() {
     var connection = new Connection<>(redis.connect());
     gateway.script("SEQ.NEXT", HANG_UP);
-    assertThrows(RuntimeException.class, connection.send(Connection.Command.NEXT, List.of())::join);
+    assertThrows(
+        RuntimeException.class,
+        connection.send(Connection.Command.NEXT, new CommandArgs<>(StringCodec.UTF8))::join);
     assertEquals(1, count("SEQ.NEXT"));
   }
 
   @Test
   void callsBeyondTheLimitWaitForAConnection() throws Exception {
     gateway.script("SEQ.NEXT", Collections.nCopies(200, SILENCE).toArray(String[]::new));
-    var calls =
-        Stream.generate(() -> inThread(() -> client.next(A))).limit(Pool.REUSED_MAX).toList();
-    until(() -> count("SEQ.NEXT") >= Pool.REUSED_MAX);
+    var calls = new ArrayList<FutureTask<Long>>();
+    while (calls.size() < Pool.REUSED_MAX) {
+      calls.add(inThread(() -> client.next(A)));
+      until(() -> count("SEQ.NEXT") >= calls.size());
+    }
     assertFails(RedisConnectionException.class, "TIMEOUT", () -> client.withTimeout(SHORT).next(A));
     assertEquals(Pool.REUSED_MAX, count("HELLO"));
     gateway.script("SEQ.NEXT");
@@ -117,50 +122,9 @@ class SeqClientTest extends ClientFixture {
   }
 
   @Test
-  void crowdSharesAConnectionThatOneFailedCallDoesNotClose() {
-    var connecting = new CompletableFuture<Connection<?>>();
-    var pool = new Pool(Pool.Limits.COMMANDS, () -> connecting);
-    var turns = Stream.generate(() -> pool.take(RESERVE)).limit(Pool.REUSED_MAX + 1).toList();
-    var connection = new Connection<>(redis.connect());
-    connecting.complete(connection);
-    connection.hasFailed = true;
-    for (var turn : turns) {
-      assertFalse(connection.isClosed());
-      pool.giveBack(turn.getNow(null));
-    }
-    assertTrue(connection.isClosed());
-  }
-
-  @Test
-  void readersShareAConnectionOnceTheyOutnumberTheirConnections() {
-    var pool = new Pool(UNPACED, () -> completedFuture(new Connection<>(redis.connect())));
-    var held = Stream.generate(() -> pool.take(STABLE).join()).limit(Pool.READERS_MAX).toList();
-    var waiting = List.of(pool.take(STABLE), pool.take(STABLE));
-    pool.giveBack(held.get(0));
-    for (var turn : waiting) assertSame(held.get(0), turn.getNow(null));
-  }
-
-  @Test
-  void callersOfNextShareSoonerAtThePrimaryThanAtANodeThatForwards() {
-    for (var rank : List.of(Health.Rank.PRIMARY, Health.Rank.READY)) {
-      Supplier<CompletableFuture<? extends Connection<?>>> connect =
-          () -> {
-            var connection = new Connection<>(redis.connect());
-            connection.report = new Health(rank, null, false);
-            return completedFuture(connection);
-          };
-      var pool = new Pool(UNPACED, connect);
-      var held = Stream.generate(() -> pool.take(NEXT).join()).limit(Pool.REUSED_MAX).toList();
-      var waiting = List.of(pool.take(NEXT), pool.take(NEXT));
-      pool.giveBack(held.get(0));
-      assertEquals(rank == Health.Rank.PRIMARY, waiting.get(1).isDone());
-    }
-  }
-
-  @Test
   void readersLeaveConnectionsForWritersWhoPassTheirQueue() {
-    Pool pool = client.gateway.poolOf(client.gateway.nodes.current(), 0);
-    var held = Stream.generate(() -> pool.take(STABLE).join()).limit(Pool.READERS_MAX).toList();
+    Pool pool = client.gateway.poolOf(client.gateway.nodes.current());
+    var held = Stream.generate(() -> pool.take(READER).join()).limit(Pool.READERS_MAX).toList();
     assertEquals(1, client.next(A));
     var hasty = client.withTimeout(SHORT);
     assertFails(RedisConnectionException.class, "TIMEOUT", () -> hasty.stable(A, 0));
@@ -174,46 +138,15 @@ class SeqClientTest extends ClientFixture {
   @Test
   void readersAtTheirLimitTakeAnIdleConnectionOnlyInPlaceOfAFailedOne() {
     var pool = new Pool(UNPACED, () -> completedFuture(new Connection<>(redis.connect())));
-    var readers = Stream.generate(() -> pool.take(STABLE)).limit(Pool.READERS_MAX).toList();
+    var readers = Stream.generate(() -> pool.take(READER)).limit(Pool.READERS_MAX).toList();
     Connection<?> failed = readers.stream().map(CompletableFuture::join).toList().get(0);
-    Connection<?> idle = pool.take(RESERVE).join();
+    Connection<?> idle = pool.take(WRITER).join();
     pool.giveBack(idle);
-    var waiting = pool.take(STABLE);
+    var waiting = pool.take(READER);
     assertFalse(waiting.isDone());
     failed.hasFailed = true;
     pool.giveBack(failed);
     assertSame(idle, waiting.getNow(null));
-  }
-
-  @Test
-  void writerGetsANewConnectionAtOnceWhileACrowdOfReadersSharesTheOnlyOne() {
-    var handshakes = new CopyOnWriteArrayList<CompletableFuture<Connection<?>>>();
-    var pool = new Pool(Pool.Limits.COMMANDS, () -> added(handshakes));
-    var crowd = Stream.generate(() -> pool.take(STABLE)).limit(Pool.REUSED_MAX + 1).toList();
-    var shared = new Connection<>(redis.connect());
-    handshakes.get(0).complete(shared);
-    for (var turn : crowd) assertSame(shared, turn.getNow(null));
-    assertFalse(pool.take(RESERVE).isDone());
-    assertEquals(2, handshakes.size());
-  }
-
-  @Test
-  void readersBeyondTheLimitOfACrowdWaitForAPlaceOrForItsConnectionToFail() {
-    var handshakes = new CopyOnWriteArrayList<CompletableFuture<Connection<?>>>();
-    var pool = new Pool(UNPACED, () -> added(handshakes));
-    Stream.generate(() -> pool.take(STABLE)).limit(Pool.SHARING_READERS_MAX).toList();
-    var next = pool.take(STABLE);
-    var shared = new Connection<>(redis.connect());
-    handshakes.get(0).complete(shared);
-    var last = pool.take(STABLE);
-    assertFalse(next.isDone());
-    pool.giveBack(shared);
-    assertSame(shared, next.getNow(null));
-    assertFalse(last.isDone());
-    assertEquals(1, handshakes.size());
-    shared.hasFailed = true;
-    pool.giveBack(shared);
-    assertEquals(2, handshakes.size());
   }
 
   @Test
@@ -222,7 +155,7 @@ class SeqClientTest extends ClientFixture {
     var pool = new Pool(Pool.Limits.COMMANDS, () -> added(handshakes));
     var served = new ArrayList<Boolean>();
     for (boolean isReader : List.of(true, true, false, false))
-      pool.take(isReader ? STABLE : RESERVE).thenRun(() -> served.add(isReader));
+      pool.take(isReader).thenRun(() -> served.add(isReader));
     var connection = new Connection<>(redis.connect());
     handshakes.get(0).complete(connection);
     for (int count = 0; count < 3; count++) pool.giveBack(connection);
