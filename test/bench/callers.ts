@@ -1,13 +1,15 @@
 import { Program } from '../harness/processes/program.ts';
 import type { Command } from '../harness/processes/run.ts';
 import {
-  BEFORE_PIPELINES,
   buildGoProgram,
+  buildJavaProgram,
   buildPythonProgram,
   type LibraryBuild,
 } from '../harness/releases/library-programs.ts';
+import { NEWEST_RELEASE } from '../harness/releases/released.ts';
 import { pipelinedCommands } from './clients/pipelined-commands.ts';
 import { measureLoads, type Row } from './loads.ts';
+import type { Part } from './options.ts';
 import type { Cell } from './results.ts';
 import { redisServer } from './servers/baselines.ts';
 import { serverOf, startCluster } from './servers/seqsvr.ts';
@@ -15,19 +17,46 @@ import type { Server } from './servers/server.ts';
 import type { Stage } from './stage.ts';
 
 /** Each of them uses its own libraries and servers. */
-export const CALLER_BUILDS = ['seqsvr', BEFORE_PIPELINES] as const;
+export const CALLER_BUILDS = ['seqsvr', NEWEST_RELEASE] as const;
 export const CALLER_LOADS = ['next', 'write', 'poll'] as const;
-export const CALLER_COUNTS = [256, 1] as const;
 const COUNTER_COUNT = 2_000;
 export const PIPELINED_LOADS = ['INCR', 'write', 'poll'] as const;
 
-/** `plain` names the clients that send `INCR` to Redis for comparison. */
-export const CALLER_LIBRARIES = {
-  Go: { part: 'go', plain: ['go-redis', 'rueidis'], build: (build: LibraryBuild) => buildGoProgram('callers', build) },
-  asyncio: { part: 'asyncio', plain: ['redis-py'], build: pythonWith('asyncio') },
-  'Python with threads': { part: 'threads', plain: ['redis-py'], build: pythonWith('threads') },
-  'Python with gevent': { part: 'threads', plain: ['redis-py'], build: pythonWith('gevent') },
+/** The clients that send `INCR` to Redis for comparison, with the settings at which they are fastest. */
+export const RIVALS = {
+  'go-redis': 'go-redis',
+  rueidis: 'rueidis',
+  'rueidis-delayed': 'rueidis with a `MaxFlushDelay` of 20 µs on one connection',
+  'redis-py': 'redis-py with a blocking pool',
+  'valkey-glide': 'valkey-glide',
+  Lettuce: 'Lettuce on one shared connection',
 } as const;
+
+interface CallerLibrary {
+  readonly part: Part;
+  /** The number of callers that is measured beside a lone one. */
+  readonly crowd: number;
+  readonly rivals: readonly (keyof typeof RIVALS)[];
+  readonly build: (build: LibraryBuild) => Promise<Command>;
+}
+
+export const CALLER_LIBRARIES = {
+  Go: {
+    part: 'go',
+    crowd: 256,
+    rivals: ['go-redis', 'rueidis', 'rueidis-delayed'],
+    build: (build) => buildGoProgram('callers', build),
+  },
+  asyncio: { part: 'asyncio', crowd: 256, rivals: ['redis-py', 'valkey-glide'], build: pythonWith('asyncio') },
+  'Python with threads': {
+    part: 'threads',
+    crowd: 64,
+    rivals: ['redis-py', 'valkey-glide'],
+    build: pythonWith('threads'),
+  },
+  'Python with gevent': { part: 'gevent', crowd: 256, rivals: ['redis-py'], build: pythonWith('gevent') },
+  'Java with virtual threads': { part: 'java', crowd: 1_000, rivals: ['Lettuce'], build: javaWith('virtual') },
+} as const satisfies Record<string, CallerLibrary>;
 
 export function callerLoad(library: string, load: string, callerCount: number): string {
   return `${library}, ${load}, 1 × ${callerCount}`;
@@ -37,17 +66,17 @@ export function pipelinedCell(load: string): Cell {
   return [`pipelined ${load}`, CALLER_BUILDS[0]];
 }
 
-/** Measures the libraries of the selected parts on one node, beside the last release without pipelines. */
+/** Measures the libraries of the selected parts on one node, beside the newest release and clients of Redis. */
 export async function measureCallers(stage: Stage, isWanted: (cell: Cell) => boolean): Promise<void> {
   const builds = [];
   for (const system of CALLER_BUILDS) builds.push({ system, ...(await startNode(stage, system)) });
   const redis = await redisServer(stage);
   const rows: Row[] = [];
-  for (const [library, { part, plain, build }] of Object.entries(CALLER_LIBRARIES)) {
+  for (const [library, { part, crowd, rivals, build }] of Object.entries(CALLER_LIBRARIES)) {
     if (!stage.options.parts.includes(part)) continue;
     const commands = [];
     for (const { root } of builds) commands.push(await build({ checkout: root, folder: stage.folder }));
-    for (const callerCount of CALLER_COUNTS) {
+    for (const callerCount of [crowd, 1]) {
       const rowOf = (cell: Cell, server: Server, options: Pick<CallersOptions, 'command' | 'load'>): Row => ({
         cell,
         server: () => Promise.resolve(server),
@@ -62,7 +91,7 @@ export async function measureCallers(stage: Stage, isWanted: (cell: Cell) => boo
           const cell: Cell = [callerLoad(library, load, callerCount), system];
           rows.push(rowOf(cell, server, { command: commands[at]!, load }));
         }
-      for (const load of plain) {
+      for (const load of rivals) {
         const cell: Cell = [callerLoad(library, 'next', callerCount), load];
         rows.push(rowOf(cell, redis, { command: commands[0]!, load }));
       }
@@ -74,7 +103,7 @@ export async function measureCallers(stage: Stage, isWanted: (cell: Cell) => boo
   );
 }
 
-/** Measures the server's CPU time for the libraries' commands when they arrive in full pipelines. */
+/** Measures the server's CPU time for the commands of writers and readers when they arrive in full pipelines. */
 export async function measurePipelinedCommands(stage: Stage): Promise<void> {
   const { server } = await startNode(stage, CALLER_BUILDS[0]);
   await measureLoads(
@@ -88,7 +117,7 @@ export async function measurePipelinedCommands(stage: Stage): Promise<void> {
 }
 
 async function startNode(stage: Stage, system: string): Promise<{ root: string; server: Server }> {
-  const { root, main } = await stage.buildOf(system === BEFORE_PIPELINES ? system : undefined);
+  const { root, main } = await stage.buildOf(system === NEWEST_RELEASE ? system : undefined);
   const cluster = await startCluster(stage, { stores: 1, allocs: 1, program: main });
   return { root, server: serverOf(cluster, 'alloc-1', 'redis') };
 }
@@ -127,6 +156,10 @@ export async function startCallers(stage: Stage, server: Server, options: Caller
 
 function prefixOf([load]: Cell): string {
   return `${load.replaceAll(/\W+/g, '-')}/`;
+}
+
+function javaWith(mode: string): (build: LibraryBuild) => Promise<Command> {
+  return async (build) => [...(await buildJavaProgram('Callers', build)), mode];
 }
 
 function pythonWith(mode: string): (build: LibraryBuild) => Promise<Command> {

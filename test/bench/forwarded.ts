@@ -3,7 +3,7 @@ import { RespClient } from '../harness/interfaces/resp.ts';
 import { Proxy } from '../harness/network/proxy.ts';
 import type { Command } from '../harness/processes/run.ts';
 import { BEFORE_PIPELINES, buildJavaProgram } from '../harness/releases/library-programs.ts';
-import { CALLER_BUILDS, CALLER_LIBRARIES, CALLER_LOADS, type Callers, startCallers } from './callers.ts';
+import { CALLER_LIBRARIES, CALLER_LOADS, type Callers, startCallers } from './callers.ts';
 import type { Cell } from './results.ts';
 import { serverOf, startCluster } from './servers/seqsvr.ts';
 import type { Server } from './servers/server.ts';
@@ -23,6 +23,7 @@ export const FORWARDED_LIBRARIES = {
   'Python with threads': CALLER_LIBRARIES['Python with threads'].build,
   Java: buildJavaProgram.bind(undefined, 'Callers'),
 } as const;
+export const FORWARDED_BUILDS = ['seqsvr', BEFORE_PIPELINES] as const;
 export const FORWARDED_CALLER_COUNTS = [1, 80, 1_000] as const;
 export const FORWARDED_COUNTER_COUNTS = [1, 100] as const;
 
@@ -58,7 +59,7 @@ export function forwardedName({ library, load, counterCount }: ForwardedLoad, ca
 /** Measures each library behind a distant gateway, beside the last release without pipelines. */
 export async function measureForwarded(stage: Stage): Promise<void> {
   const { longRounds, seconds } = stage.options;
-  const builds = await startBuilds(stage, CALLER_BUILDS);
+  const builds = await startBuilds(stage, FORWARDED_BUILDS);
   for (const load of FORWARDED_LOADS) {
     const all = await Promise.all(builds.map((build) => build.start(load)));
     for (const callerCount of FORWARDED_CALLER_COUNTS) {
@@ -68,7 +69,7 @@ export async function measureForwarded(stage: Stage): Promise<void> {
       for (let round = 0; round < longRounds; round++)
         for (const [at, program] of programs.entries()) {
           const callsPerSecond = await rateOf(program, callerCount, seconds);
-          stage.record([forwardedName(load, callerCount), CALLER_BUILDS[at]!], { callsPerSecond });
+          stage.record([forwardedName(load, callerCount), FORWARDED_BUILDS[at]!], { callsPerSecond });
         }
     }
     await Promise.all(all.map((program) => program.stop()));

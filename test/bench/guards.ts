@@ -2,6 +2,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { SLOWDOWN } from '../harness/slowdown.ts';
 import { CALLER_BUILDS, CALLER_LOADS, callerLoad, pipelinedCell } from './callers.ts';
 import {
+  FORWARDED_BUILDS,
   FORWARDED_CALLER_COUNTS,
   FORWARDED_LOADS,
   type ForwardedLoad,
@@ -70,8 +71,6 @@ const PREVIOUS_BOUNDS = { server: 1.3, client: 1.6, write: 1.2 };
 
 /** Behind a distant gateway, a rate may be lower by these factors than in 0.9.0, and than with fewer callers. */
 const FORWARDED_BOUNDS = { release: 1.3, callers: 2 };
-/** Blocking Python has one command on each connection, and since 0.10.0 keeps a quarter of them for writers. */
-const READERS_SHARE = 0.75;
 
 /** The longest turn of a background task on a fast processor, unless it includes a full garbage collection. */
 export const CHORE_TURN_MAX_MS = 8;
@@ -115,8 +114,8 @@ const GUARDS_BY_PART: Record<(typeof GUARDED_PARTS)[number], readonly Guard[]> =
     ...(shape === undefined ? [] : [previousGuard(load, 'client')]),
     ...(shape?.method === undefined ? [] : [previousWriteGuard(load)]),
   ]),
-  go: callerGuards('Go', 0.52),
-  asyncio: callerGuards('asyncio', 0.55),
+  go: callerGuards('Go', 0.85),
+  asyncio: callerGuards('asyncio', 0.85),
   forwarded: FORWARDED_LOADS.flatMap(forwardedGuards),
   pipelines: [pipelineGuard('write', 12), pipelineGuard('poll', 4)],
   chores: [
@@ -211,7 +210,7 @@ function previousWriteGuard(load: string): Guard {
   );
 }
 
-/** `bound` holds the gain of pipelines. A lone caller has none, and must not pay for them. */
+/** `bound` holds the gain of batches. A lone caller has none, and must not pay for them. */
 function callerGuards(library: string, bound: number): Guard[] {
   const guard = (load: string, limit: number): Guard =>
     atMost(
@@ -227,16 +226,12 @@ function callerGuards(library: string, bound: number): Guard[] {
 
 /** These compare rates, because commands that wait for each other use no CPU time. */
 function forwardedGuards(load: ForwardedLoad): Guard[] {
-  const [own, released] = CALLER_BUILDS;
+  const [own, released] = FORWARDED_BUILDS;
   return FORWARDED_CALLER_COUNTS.flatMap((callerCount, at) => {
     const name = forwardedName(load, callerCount);
     const slowdown = ratio('callsPerSecond', name, [released, own]);
-    const isCapped = load.library === 'Python with threads' && load.load === 'poll' && callerCount > 1;
-    const bound = isCapped
-      ? Math.round((10 * FORWARDED_BOUNDS.release) / READERS_SHARE) / 10
-      : FORWARDED_BOUNDS.release;
     const beside = hasBaseline(load, callerCount)
-      ? [atMost(`${name}: time for a call relative to ${released}`, bound, slowdown)]
+      ? [atMost(`${name}: time for a call relative to ${released}`, FORWARDED_BOUNDS.release, slowdown)]
       : [];
     const fewer = FORWARDED_CALLER_COUNTS[at - 1];
     if (fewer === undefined) return beside;

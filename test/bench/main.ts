@@ -40,7 +40,10 @@ const STEPS: readonly (readonly [readonly Part[], (stage: Stage) => Promise<void
   [['1x1', '50x1', '50x8', '1x256', 'write', 'redis', 'http'], measurePlainLoads],
   [['previous'], measureBesidePrevious],
   [['features'], measureFeatures],
-  [['go', 'asyncio', 'threads'], (stage) => measureCallers(stage, stage.options.isGuardRun ? isGuarded : () => true)],
+  [
+    ['go', 'asyncio', 'threads', 'gevent', 'java'],
+    (stage) => measureCallers(stage, stage.options.isGuardRun ? isGuarded : () => true),
+  ],
   [['forwarded'], measureForwarded],
   [['busy-counter'], measureBusyCounter],
   [['pipelines'], measurePipelinedCommands],

@@ -16,6 +16,8 @@ export const PARTS = [
   'go',
   'asyncio',
   'threads',
+  'gevent',
+  'java',
   'forwarded',
   'busy-counter',
   'pipelines',
@@ -100,7 +102,8 @@ export const USAGE = `usage: npm run bench [-- OPTION...]
                      redis, http: those ports, at the owner and through a gateway
                      previous: the CPU time of calls, beside the newest release
                      features: every feature through every interface, on one node and on three machines
-                     go, asyncio, threads: those libraries with 256 callers and with one, beside 0.9.0 and Redis
+                     go, asyncio, threads, gevent, java: those libraries with many callers and with one,
+                       beside the newest release and the fastest clients of Redis
                      forwarded: the libraries through a gateway that is 5 ms from the owner, beside 0.9.0
                      busy-counter: bursts for one counter through that gateway, beside 0.9.0 and 0.10.0
                      pipelines: the server's CPU time for a write and an idle poll, beside INCR

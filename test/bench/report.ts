@@ -1,11 +1,11 @@
 import {
   CALLER_BUILDS,
-  CALLER_COUNTS,
   CALLER_LIBRARIES,
   CALLER_LOADS,
   callerLoad,
   pipelinedCell,
   PIPELINED_LOADS,
+  RIVALS,
 } from './callers.ts';
 import { CHORES } from './chores/deployment.ts';
 import { TAIL_LOADS, TAIL_SYSTEMS } from './chores/tail.ts';
@@ -14,6 +14,7 @@ import { FEATURE_LOADS, featureCell, featureName, INTERFACES, type Layout, LAYOU
 import {
   BUSY_COUNTER_BUILDS,
   BUSY_COUNTER_LOADS,
+  FORWARDED_BUILDS,
   FORWARDED_CALLER_COUNTS,
   FORWARDED_LOADS,
   forwardedName,
@@ -291,31 +292,41 @@ function previousTable(results: Results): Table {
 
 function callerTable(results: Results): Table {
   const [own, released] = CALLER_BUILDS;
-  const row = (name: string, plain: readonly string[]): string[] => {
+  const row = (name: string, rivals: readonly (keyof typeof RIVALS)[]): string[] => {
     const rateOf = (system: string): string => showRounded(results.median('callsPerSecond', [name, system]));
-    const onRedis = plain.filter((client) => rateOf(client) !== NOT_MEASURED);
+    const onRedis = rivals.filter((client) => rateOf(client) !== NOT_MEASURED);
+    const overRivals = onRedis.map((client) => results.ratio('callsPerSecond', [name, own], [name, client]));
     return [
       name,
       ...CALLER_BUILDS.map(rateOf),
       ...(['callsPerSecond', 'totalUs'] as const).map((figure) =>
         showFixed(results.ratio(figure, [name, own], [name, released]), 2),
       ),
-      onRedis.map((client) => `${rateOf(client)} with ${client}`).join('; ') || NOT_MEASURED,
+      onRedis.map((client) => `${rateOf(client)} with ${RIVALS[client]}`).join('; ') || NOT_MEASURED,
+      onRedis.length === 0 ? NOT_MEASURED : showFixed(Math.min(...overRivals), 2),
     ];
   };
   return {
-    columns: ['load', 'calls/s', `with ${released}`, 'relative rate', 'relative CPU', '`INCR` on Redis'],
+    columns: [
+      'load',
+      'calls/s',
+      `with ${released}`,
+      'relative rate',
+      'relative CPU',
+      '`INCR` on Redis',
+      'relative to the best',
+    ],
     labelCount: 1,
-    rows: CALLER_COUNTS.flatMap((callerCount) =>
-      Object.entries(CALLER_LIBRARIES).flatMap(([library, { plain }]) =>
-        CALLER_LOADS.map((load) => row(callerLoad(library, load, callerCount), plain)),
+    rows: [false, true].flatMap((isLone) =>
+      Object.entries(CALLER_LIBRARIES).flatMap(([library, { crowd, rivals }]) =>
+        CALLER_LOADS.map((load) => row(callerLoad(library, load, isLone ? 1 : crowd), rivals)),
       ),
     ),
   };
 }
 
 function forwardedTable(results: Results): Table {
-  const [own, released] = CALLER_BUILDS;
+  const [own, released] = FORWARDED_BUILDS;
   const ratesOf = (name: string): string => {
     const rate = showRounded(results.median('callsPerSecond', [name, own]));
     const ratio = showTimes(results.ratio('callsPerSecond', [name, own], [name, released]));

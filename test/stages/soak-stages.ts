@@ -53,7 +53,7 @@ const STAGES: readonly Stage[] = [
     serial: timed(clientsJob, {
       applications: 13,
       'several-nodes': 3,
-      pipelines: 3,
+      batches: 3,
       burst: 5,
       'feed-cost': 9,
       'feed-clusters': 4,

@@ -8,7 +8,6 @@ import type { Stage } from '../stage.ts';
 import type { Generator } from './generators.ts';
 
 const CONNECTION_COUNT = 2;
-/** The longest pipeline of the libraries. */
 const PIPELINE_LENGTH = 64;
 const KEY_COUNT = 100 * PIPELINE_LENGTH;
 

@@ -9,7 +9,7 @@ import seqsvr.Counter;
 import seqsvr.Feed;
 import seqsvr.SeqClient;
 
-/** The program of test/bench/callers.ts. */
+/** The program of test/bench/callers.ts. Its argument may be {@code virtual}, for its threads. */
 final class Callers {
   private static final int COUNTER_COUNT = Integer.parseInt(System.getenv("COUNTERS"));
   private static final String PREFIX = System.getenv("PREFIX");
@@ -19,9 +19,12 @@ final class Callers {
   }
 
   public static void main(String[] args) throws Exception {
-    var client = new SeqClient(RedisClient.create("redis://" + System.getenv("ADDRESS")));
-    Call call = callOf(client, System.getenv("LOAD"));
-    var threads = Executors.newCachedThreadPool(Callers::daemonThread);
+    var redis = RedisClient.create("redis://" + System.getenv("ADDRESS"));
+    Call call = callOf(redis, System.getenv("LOAD"));
+    var threads =
+        List.of(args).contains("virtual")
+            ? Executors.newVirtualThreadPerTaskExecutor()
+            : Executors.newCachedThreadPool(Callers::daemonThread);
     for (var lines = new Scanner(System.in); lines.hasNextInt(); ) {
       int callerCount = lines.nextInt();
       long endNs = System.nanoTime() + 1_000_000L * lines.nextInt();
@@ -33,8 +36,13 @@ final class Callers {
     }
   }
 
-  private static Call callOf(SeqClient client, String load) throws Exception {
-    if (load.equals("next")) return at -> client.next(Counter.uid(at));
+  private static Call callOf(RedisClient redis, String load) throws Exception {
+    if (load.equals("Lettuce")) {
+      var commands = redis.connect().sync();
+      return at -> commands.incr(PREFIX + at);
+    }
+    var client = new SeqClient(redis);
+    if (load.equals("next")) return at -> client.next(Counter.key(PREFIX + at));
     if (load.equals("write")) return at -> write(client, at);
     // The previous release's library runs this too, so each resume has no suffix.
     String[] resumes = new String[COUNTER_COUNT];

@@ -8,6 +8,7 @@ if sys.argv[1] == "gevent":
     monkey.patch_all()
 
 import asyncio
+import importlib
 import os
 import random
 import time
@@ -40,11 +41,22 @@ def call_of(client: object, plain: object, cursors: list[int], nothing: Callable
     resumes = [f"r{cursor}" for cursor in cursors]
     feed = client.feed(nothing)
     return {
-        "next": client.next,
+        "next": lambda at: client.next(KEYS[at]),
         "write": lambda at: client.write(KEYS[at], nothing),
         "poll": lambda at: feed.sync(KEYS[at], resumes[at]),
         "redis-py": lambda at: plain.incr(KEYS[at]),
+        "valkey-glide": lambda at: plain.incr(KEYS[at]),
     }[LOAD]
+
+
+def create_glide(module: str) -> object:
+    """Its default timeouts of 250 ms would fail calls on a busy machine."""
+    glide, (host, port) = importlib.import_module(module), os.environ["ADDRESS"].split(":")
+    advanced = glide.AdvancedGlideClientConfiguration(connection_timeout=10_000)
+    addresses = [glide.NodeAddress(host, int(port))]
+    return glide.GlideClient.create(
+        glide.GlideClientConfiguration(addresses, request_timeout=10_000, advanced_config=advanced)
+    )
 
 
 def run_threads() -> None:
@@ -57,6 +69,8 @@ def run_threads() -> None:
     client = seqsvr.Client(redis.Redis.from_url(URL))
     # The default pool rejects callers beyond its limit.
     plain = redis.Redis(connection_pool=redis.BlockingConnectionPool.from_url(URL))
+    if LOAD == "valkey-glide":
+        plain = create_glide("glide_sync")
     cursors = [client.write(key, nothing) for key in KEYS if LOAD == "poll"]
     call = call_of(client, plain, cursors, nothing)
     with ThreadPoolExecutor(1000) as threads:
@@ -77,6 +91,8 @@ async def run_tasks() -> None:
 
     client = seqsvr.asyncio.Client(redis.asyncio.Redis.from_url(URL))
     plain = redis.asyncio.Redis(connection_pool=redis.asyncio.BlockingConnectionPool.from_url(URL))
+    if LOAD == "valkey-glide":
+        plain = await create_glide("glide")
     cursors = [await client.write(key, nothing) for key in KEYS if LOAD == "poll"]
     call = call_of(client, plain, cursors, nothing)
     pending = requests()

@@ -39,12 +39,13 @@ export async function buildJavaProgram(name: string, { checkout, folder }: Libra
   return ['java', '-cp', classPath, name];
 }
 
-/** Installs redis-py and gevent, and returns the command of a program in test/clients/python. */
+/** Installs redis-py, gevent and valkey-glide, and returns the command of a program in test/clients/python. */
 export async function buildPythonProgram(name: string, { checkout, folder }: LibraryBuild): Promise<Command> {
   const [source, packages] = [join(PROGRAMS, 'python'), join(folder, 'python-packages')];
-  const pins = ['requirements.txt', 'recipes.txt'].flatMap((file) => ['-c', join(source, file)]);
+  const pins = ['requirements.txt', 'recipes.txt', 'rivals.txt'].flatMap((file) => ['-c', join(source, file)]);
   const flags = ['--quiet', '--disable-pip-version-check', '--target', packages, ...pins];
-  if (!existsSync(packages)) await run(['python3', '-m', 'pip', 'install', ...flags, 'redis', 'gevent']);
+  const names = ['redis', 'gevent', 'valkey-glide', 'valkey-glide-sync'];
+  if (!existsSync(packages)) await run(['python3', '-m', 'pip', 'install', ...flags, ...names]);
   const path = `PYTHONPATH=${packages}:${join(checkout, 'clients', 'python')}`;
   return ['env', path, 'python3', '-B', join(source, `${name}.py`)];
 }

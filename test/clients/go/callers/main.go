@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -38,8 +39,12 @@ func connect(load string) func(at int) {
 	for at := range keys {
 		keys[at] = fmt.Sprint(os.Getenv("PREFIX"), at)
 	}
-	if load == "rueidis" {
-		client := must(rueidis.NewClient(rueidis.ClientOption{InitAddress: []string{address}, DisableCache: true}))
+	if strings.HasPrefix(load, "rueidis") {
+		options := rueidis.ClientOption{InitAddress: []string{address}, DisableCache: true, ForceSingleClient: true}
+		if load == "rueidis-delayed" {
+			options.MaxFlushDelay, options.PipelineMultiplex = 20*time.Microsecond, -1
+		}
+		client := must(rueidis.NewClient(options))
 		return func(at int) { must(client.Do(ctx, client.B().Incr().Key(keys[at]).Build()).AsInt64()) }
 	}
 	rdb := redis.NewClient(&redis.Options{Addr: address})
@@ -52,7 +57,7 @@ func connect(load string) func(at int) {
 	}
 	switch load {
 	case "next":
-		return func(at int) { must(client.Next(ctx, seqsvr.UID(uint64(at)))) }
+		return func(at int) { must(client.Next(ctx, seqsvr.Key(keys[at]))) }
 	case "write":
 		return func(at int) { write(at) }
 	}

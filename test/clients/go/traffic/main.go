@@ -1,4 +1,4 @@
-// The program of pipelines.suite.ts.
+// The program of batches.suite.ts.
 package main
 
 import (

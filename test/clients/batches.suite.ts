@@ -58,7 +58,7 @@ interface Report {
  * numbers from the following uid, and a device polls a feed without early rows. The program answers each line with its
  * count of calls. After the line `end`, it waits until the devices have passed all writes, and prints a `Report`.
  */
-describe(`256 callers that share pipelines, beside the library of ${BEFORE_PIPELINES} (long)`, function () {
+describe(`256 callers that share batches, beside the library of ${BEFORE_PIPELINES} (long)`, function () {
   this.timeout(LIMIT_MS).slow(LIMIT_MS);
   let scratch: string;
 
