@@ -68,7 +68,7 @@ describe('the recipes of docs/messenger.md', function () {
     cleanUps.push(() => database[Symbol.asyncDispose]());
     const textOf = (language: string): string => BLOCKS.find((block) => block.language === language)!.text;
     await database.admin.query(textOf('sql'));
-    await database.shell(textOf('sh').replace('examples/', `${projectRoot}/examples/`), { cwd: projectRoot });
+    await database.shell(textOf('sh'), { cwd: projectRoot });
     const [scratch, port] = [temporaryFolder({ isInProject: true }), await freeServePort()];
     startNode = () => {
       node = new ServedNode(['serve', '--data', scratch, '--port', String(port)]);
@@ -204,7 +204,7 @@ describe('the recipes of docs/messenger.md', function () {
     for (let at = 1; at <= 30; at++) await send(`m${at}`);
     await until('the messages are no longer recent', PATIENT_MS, async () => {
       Object.assign(device.resumes, await recipes.presentOf(Object.keys(device.resumes)));
-      expect(positionOf(device.resumes[conversation])).to.equal('30');
+      return expect(positionOf(device.resumes[conversation])).to.equal('30');
     });
     const newest = await recipes.history(conversation, conversation);
     connect(device);

@@ -20,7 +20,8 @@ const recipes = await import(pathToFileURL(file).href).finally(() => rmSync(file
 const [tables, timeout] = blocks.filter(({ language }) => language === 'sql').map(({ text }) => text);
 // The account's timeout reaches only later connections, so this one gets it by hand.
 const migration = await recipes.primary.connect();
-await migration.query(`${tables} ${timeout!.replace('app', 'CURRENT_USER')} SET statement_timeout = '8s'`);
+const { rows } = await migration.query("SELECT to_regclass('messages') AS known");
+await migration.query(`${rows[0].known ? '' : tables} ${timeout!.replace('app', 'CURRENT_USER')} SET statement_timeout = '8s'`);
 migration.release();
 
 const register = (name: string) =>
