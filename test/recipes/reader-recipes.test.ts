@@ -6,7 +6,14 @@ import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import pg, { type Pool, type PoolClient } from 'pg';
-import { type Feed, type Page, resumeAt, type RowsRequest, type SeqClient, type SyncEndpoint } from '../../src/client/client.ts';
+import {
+  type Feed,
+  type Page,
+  resumeAt,
+  type RowsRequest,
+  type SeqClient,
+  type SyncEndpoint,
+} from '../../src/client/client.ts';
 import { MemorySeqServer } from '../../src/client/testing.ts';
 import { blocksOf } from '../harness/blocks.ts';
 import { findProgram } from '../harness/processes/find-program.ts';

@@ -112,8 +112,8 @@ export class BatchPoll<Row, Id> {
   }
 
   /**
-   * Returns a reader for each id that may have news. If seqsvr answers none, further questions would wait as long, so it returns
-   * `undefined`, or throws if the call has no news to deliver.
+   * Returns a reader for each id that may have news. If seqsvr answers none, further questions would wait as long,
+   * so it returns `undefined`, or throws if the call has no news to deliver.
    */
   async #ask(group: readonly IdCursor<Id>[]): Promise<DeviceReader<Row, Id>[] | undefined> {
     const { reader: owners, check } = this.#feed;

@@ -245,7 +245,7 @@ export class Reader {
     return this.#options.ask(target, terms);
   }
 
-  /** Asks the owner, unless the `first` answer is at hand. Rejects with OUT_OF_RANGE if the cursor is above the counter. */
+  /** Asks the owner, unless it has the `first` answer. Rejects with OUT_OF_RANGE for a cursor above the counter. */
   async ask(
     target: Target,
     after: bigint,

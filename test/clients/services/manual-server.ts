@@ -21,7 +21,8 @@ const [tables, timeout] = blocks.filter(({ language }) => language === 'sql').ma
 // The account's timeout reaches only later connections, so this one gets it by hand.
 const migration = await recipes.primary.connect();
 const { rows } = await migration.query("SELECT to_regclass('messages') AS known");
-await migration.query(`${rows[0].known ? '' : tables} ${timeout!.replace('app', 'CURRENT_USER')} SET statement_timeout = '8s'`);
+if (!rows[0].known) await migration.query(tables!);
+await migration.query(`${timeout!.replace('app', 'CURRENT_USER')} SET statement_timeout = '8s'`);
 migration.release();
 
 const register = (name: string) =>

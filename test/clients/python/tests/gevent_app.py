@@ -32,7 +32,9 @@ client.write(inbox, str)
 inherited = follower.add(inbox, 0, lambda new: report(new.up_to))
 while inherited.cursor == 0:
     time.sleep(0.01)
-feed = client.feed(lambda *_: [], lambda batch: json.loads(batch)[0][1], trust_settles=True)
+feed = client.feed(
+    lambda *_: [], lambda batch: ",".join(it[1] for it in json.loads(batch)), trust_settles=True
+)
 feed.follow(inbox, None, lambda page: report(page.cursor))
 assert feed.sync(inbox).cursor == "1"
 
