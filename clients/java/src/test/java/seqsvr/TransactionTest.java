@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static seqsvr.FakeGateway.LASTS_MS;
+import static seqsvr.FakeGateway.array;
 import static seqsvr.SeqClient.TxOption.HAS_MARK;
 import static seqsvr.SeqClient.TxOption.REPEATABLE;
 
@@ -90,15 +91,11 @@ class TransactionTest extends ClientFixture {
 
   @Test
   void lateCommitIsASuccessOnlyWithTheMark() throws Exception {
-    Begin<Object, RuntimeException> slowCommit =
-        run -> {
-          run.accept(null);
-          nowMs.addAndGet(2 * LASTS_MS);
-        };
+    gateway.script("SEQ.SETTLE", array("a"), array("a"));
     assertThrows(
         LateCommitException.class,
-        () -> client.transaction(slowCommit, _ -> client.write(A, saved::add), REPEATABLE));
-    long seq = client.transaction(slowCommit, _ -> client.write(A, saved::add), HAS_MARK);
+        () -> client.transaction(this::begin, _ -> client.write(A, saved::add), REPEATABLE));
+    long seq = client.transaction(this::begin, _ -> client.write(A, saved::add), HAS_MARK);
     assertEquals(saved.get(1), seq);
   }
 
