@@ -71,7 +71,8 @@ export async function* follow<Row = Record<string, unknown>>(
     if (given && typeof given !== 'function') throw new TypeError('headers, history and onRetry must be functions');
   const base = new Request(url).url.replace(/#.*/, '');
   let resume = options.resume ?? undefined;
-  for (let failures = 0, silences = 0, wait = 0; !signal?.aborted;) {
+  for (let failures = 0, silences = 0, wait = 0; ;) {
+    if (signal?.aborted) return;
     const after = copy ? copy.resume : resume;
     const query = `wait=${wait}${after ? `&resume=${encodeURIComponent(after)}` : ''}${history ? START : ''}`;
     const attempt = timerOf(1_000 * (wait + GRACE_S * Math.min(silences + 1, GRACES_MAX)), signal);

@@ -45,14 +45,15 @@ const LOCK_WAIT_S = 600;
  * Throws INVALID_ARGUMENT, the database's error, or on MySQL TIMEOUT after 10 minutes behind another call.
  */
 export async function protect(db: MarkDriver | MarkSession, options: ProtectOptions): Promise<void> {
-  if (dialectOf(db) === 'postgresql') return void (await db.query(postgresqlProtection(options)));
-  await changeMySql(db, MYSQL_INSTALLATION, `seqsvr_mark_protect_statements(${protectArguments('mysql', options)})`);
+  if (dialectOf(db) === 'postgresql') await db.query(postgresqlProtection(options));
+  else
+    await changeMySql(db, MYSQL_INSTALLATION, `seqsvr_mark_protect_statements(${protectArguments('mysql', options)})`);
 }
 
 /** Removes a table's triggers, and with a feed's last table its marks and procedures. It throws as protect() does. */
 export async function unprotect(db: MarkDriver | MarkSession, options: FeedTable): Promise<void> {
-  if (dialectOf(db) === 'postgresql') return void (await db.query(postgresqlRemoval(options)));
-  await changeMySql(db, [], `seqsvr_mark_unprotect_statements(${tableArguments('mysql', options)})`);
+  if (dialectOf(db) === 'postgresql') await db.query(postgresqlRemoval(options));
+  else await changeMySql(db, [], `seqsvr_mark_unprotect_statements(${tableArguments('mysql', options)})`);
 }
 
 function dialectOf(db: MarkDriver | MarkSession): Dialect {

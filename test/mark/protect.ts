@@ -59,7 +59,8 @@ export function describeProtect(product: Product, current: () => Database): void
 
     it("protects a table with the manual's call", async () => {
       const call = markBlock("from 'seqsvr/mark'").replace(/^import .*/, '');
-      await new Function('protect', 'pool', `return async () => {${call}}`)(protect, await ways['a pool']!())();
+      const module = `data:text/javascript,${encodeURIComponent(`export default async (protect, pool) => {${call}}`)}`;
+      await (await import(module)).default(protect, await ways['a pool']!());
       await raise(database.admin, 5);
       expect(await outcomeOf(insert(database.admin, 5))).to.equal('40001');
     });

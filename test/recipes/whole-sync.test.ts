@@ -21,7 +21,7 @@ interface Program {
   readonly client: SeqClient;
   readonly inboxes: Feed<object>;
   readonly endpoint: SyncEndpoint;
-  save(inbox: string, id: string, body: string | null): Promise<bigint>;
+  readonly save: (inbox: string, id: string, body: string | null) => Promise<bigint>;
 }
 
 describeOn('PostgreSQL', (current) => {
@@ -122,7 +122,7 @@ function describePool(
         ).to.equal('failed');
       await send('last');
       const rows = await database.admin.query('SELECT id, seq FROM messages ORDER BY seq');
-      expect(rows.map(({ id, seq }) => `${id} ${seq}`)).to.deep.equal(['repeated 4', 'last 7']);
+      expect(rows.map(({ id, seq }) => [id, seq].join(' '))).to.deep.equal(['repeated 4', 'last 7']);
     } finally {
       await pool.end();
     }

@@ -33,10 +33,10 @@ describe('client/endpoint as a Fetch handler', () => {
 
   function open(
     options: Partial<EndpointOptions<Row, Request, NonNullable<typeof access>>> = {},
-    ofFeed: Partial<FeedOptions<Row, string>> = {},
+    ofFeed: Partial<FeedOptions<Row>> = {},
   ) {
     const read = (_id: string, after: bigint) => (readCount++, rows.filter(({ seq }) => seq > after));
-    const feed = owner.client.feed({ counter: owner.counterOf, read, ...ofFeed } as FeedOptions<Row, string>);
+    const feed = owner.client.feed({ counter: owner.counterOf, read, ...ofFeed });
     const endpoint = feed.endpoint({ authorize: () => (checkCount++, access), toJson: ({ seq }) => seq, ...options });
     const get = (query = '', init: RequestInit = {}) => endpoint(new Request(`http://service/sync?${query}`, init));
     const page = async (query = '') =>

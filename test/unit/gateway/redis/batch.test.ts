@@ -3,7 +3,7 @@ import { SeqError } from '../../../../src/base/errors.ts';
 import { BATCH_CALLS_MAX, BATCH_WORDS_MAX } from '../../../../src/gateway/redis/batch.ts';
 import { REDIS_LIMITS, type RedisLimits } from '../../../../src/gateway/redis/limits.ts';
 import { backendTo } from '../../../harness/fixtures/backend.ts';
-import { plain, type RespClient, type Value } from '../../../harness/interfaces/resp.ts';
+import { plain, type RespClient } from '../../../harness/interfaces/resp.ts';
 import { untilTrue } from '../../../harness/until.ts';
 import { VirtualClock } from '../../../harness/virtual-clock.ts';
 import { SERVERS } from '../../contract/servers.ts';
@@ -36,7 +36,7 @@ describe('SEQ.BATCH', () => {
           ['?a.b SEQ.NEXT UID 5', /^!REFUSED INVALID_ARGUMENT: a receipt must/],
           ['?unknown SEQ.NEXT UID 5', /^1$/],
         ] as const;
-        const replies = (await redis.batch(calls.map(([call]) => call))) as Value[];
+        const replies = (await redis.batch(calls.map(([call]) => call))) as (string | bigint | string[])[];
         for (const [at, [call, reply]] of calls.entries()) expect(String(replies[at]), call).to.match(reply);
         expect(gateway.stats.commandCount).to.equal(calls.length);
         expect([...gateway.stats.failedCounts]).to.deep.equal([['INVALID_ARGUMENT', 7]]);
@@ -102,7 +102,7 @@ describe('SEQ.BATCH', () => {
     const { requests, connect, first, collect } = await withSlowOwner();
     const [, receipt = ''] = await first;
     requests[1]!.fail(new SeqError('UNAVAILABLE', 'no owner'));
-    expect(String(await collect(connect(), receipt))).to.match(/^!LOADING UNAVAILABLE/);
+    expect(await collect(connect(), receipt)).to.match(/^!LOADING UNAVAILABLE/);
   });
 
   it('forgets a reply that nobody collects', async () => {
