@@ -8,7 +8,7 @@ COPY package.json package-lock.json .npmrc ./
 RUN npm ci --include=dev --no-audit --no-fund
 COPY tsconfig.json tsconfig.package.json LICENSE ./
 COPY src src
-COPY mark/*.json mark/
+COPY mark/mark-mysql.json mark/mark-postgresql.json mark/
 COPY bin bin
 COPY scripts/compile.ts scripts/bundle.ts scripts/
 COPY docs/runbooks.md docs/
