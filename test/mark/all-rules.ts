@@ -9,7 +9,7 @@ import { describeProtect } from './protect.ts';
 import { describePurges } from './purges.ts';
 import { describeRules } from './rules.ts';
 import { describeSetup } from './setup.ts';
-import { describeOn } from './suite.ts';
+import { describeOn } from '../harness/describe-on.ts';
 import { describeTryRaise } from './try-raise.ts';
 import { describeUnderLoad } from './under-load.ts';
 

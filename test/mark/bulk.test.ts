@@ -12,7 +12,7 @@ import { projectRoot } from '../harness/project-root.ts';
 import { until } from '../harness/until.ts';
 import { violation } from '../harness/violation.ts';
 import { Device } from '../harness/load/table-device.ts';
-import { describeOn } from './suite.ts';
+import { describeOn } from '../harness/describe-on.ts';
 import { type Message, openFeed } from '../harness/load/table-feed.ts';
 
 const ROW_COUNT = 100_000;

@@ -6,7 +6,7 @@ import { scaled } from '../harness/slowdown.ts';
 import { violation } from '../harness/violation.ts';
 import type { ApplicationLog, ApplicationSettings } from './application.ts';
 import { BUSY_WORKLOADS, type BusyWorkload } from './busy-workloads.ts';
-import { describeOn } from './suite.ts';
+import { describeOn } from '../harness/describe-on.ts';
 import { machineMs } from '../harness/load/reader-service.ts';
 import { quantileOf } from '../harness/load/reader-trail.ts';
 

@@ -1,4 +1,4 @@
 import { describeMistakes } from './mistakes.ts';
-import { describeOn } from './suite.ts';
+import { describeOn } from '../harness/describe-on.ts';
 
 describeOn('PostgreSQL', describeMistakes);

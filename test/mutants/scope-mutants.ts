@@ -173,8 +173,8 @@ export const SCOPE_MUTANTS: readonly Mutant[] = [
   mutant('client-transaction-trusts-a-wrapped-error', {
     rule: 'a failed ROLLBACK frees nothing',
     file: 'client/writing/transaction.ts',
-    from: '&& next !== ofWork?.error',
-    to: '',
+    from: 'isConflict(error, ofWork?.error)',
+    to: 'isConflict(error)',
     test: ['client/writing/transaction.test.ts', 'if the ROLLBACK fails'],
   }),
   mutant('client-transaction-settles-a-failed-commit', {

@@ -11,7 +11,7 @@ import { compileInto } from '../harness/compile-recipes.ts';
 import { type Database, outcomeOf, raise } from '../harness/processes/mark-database.ts';
 import { projectRoot } from '../harness/project-root.ts';
 import { temporaryFolder } from '../harness/temporary-folder.ts';
-import { describeOn } from '../mark/suite.ts';
+import { describeOn } from '../harness/describe-on.ts';
 
 const BLOCKS = blocksOf(readFileSync(join(projectRoot, 'docs/endpoints.md'), 'utf8'));
 const LOGIN = "export const userOf = async ({ headers }: Request) => headers.get('user') ?? undefined;";

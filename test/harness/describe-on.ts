@@ -1,7 +1,7 @@
-import { Database } from '../harness/processes/mark-database.ts';
-import type { Product } from '../harness/processes/sql-pool.ts';
-import { type SqlServer, startSqlServer } from '../harness/processes/sql-server.ts';
-import { skip } from '../harness/skip.ts';
+import { Database } from './processes/mark-database.ts';
+import type { Product } from './processes/sql-pool.ts';
+import { type SqlServer, startSqlServer } from './processes/sql-server.ts';
+import { skip } from './skip.ts';
 
 /** Declares tests that share one database server. Each test gets an empty database. */
 export function describeOn(product: Product, describeTests: (current: () => Database) => void, version?: string): void {
