@@ -25,8 +25,9 @@ import { temporaryFolder } from '../harness/temporary-folder.ts';
 const PAGE = readFileSync(join(projectRoot, 'docs/late-messages.md'), 'utf8');
 const [STABLE = '', BUSIEST = ''] = blocksOf(PAGE).flatMap(({ text }) => (text.startsWith('seqctl') ? text : []));
 const HOLDERS = blocksOf(PAGE).flatMap(({ text }) =>
-  text.startsWith('SELECT') ? text.replaceAll(/ *--.*/g, '').split('\n') : [],
+  text.includes('holders(') ? text.replaceAll(/ *--.*/g, '').split('\n') : [],
 );
+const FIND_MESSAGE = blocksOf(PAGE).find(({ text }) => text.startsWith('SELECT seq FROM'))!.text;
 const PRODUCTS: readonly Product[] = ['PostgreSQL', 'MySQL', 'MariaDB'];
 const WRITE_TIMEOUT_MS = 3_000;
 const LIMIT_MS = 40_000;
@@ -280,10 +281,13 @@ describe('the page "A message is late or missing"', function () {
       stageWithMark('names a forgotten transaction that the owner cannot see', async (database) => {
         const stuck = database.connect();
         await stuck.query('BEGIN');
-        await client.key(key).write((seq) => store(seq, stuck));
+        const seq = await client.key(key).write((reserved) => store(reserved, stuck));
         await warned();
         await expectSection('a-transaction-holds-the-mark', /none that the owner can see/);
-        await stuck.query('ROLLBACK');
+        const findMessage = () => pool!.query(FIND_MESSAGE.replace('inbox/ada', key).replace('m-5', `id-${seq}`));
+        expect(await findMessage()).to.have.length(0);
+        await stuck.query('COMMIT');
+        expect(await findMessage()).to.have.length(1);
       });
 
       stageWithMark('names one stray INCR afterwards', async () => {
@@ -291,6 +295,7 @@ describe('the page "A message is late or missing"', function () {
         await redis.say(`INCR ${key}`).finally(() => redis.socket.destroy());
         await delivered(await send());
         await expectSection('somebody-takes-plain-numbers', /not held back now\n.* ago, .* a plain number/);
+        expect((await seqctl(STABLE)).stderr).not.to.include('busiest');
       });
 
       stage('takes no planned move for a crash', async () => {

@@ -25,7 +25,9 @@ const CAUSES = {
   },
   plainNumber: {
     summary: 'somebody takes plain numbers, as next, INCR, advance and imports do',
-    next: "find the caller in the column PLAIN of 'seqctl seq busiest --for 1m', for the same key or uid",
+    next:
+      "if the calls continue, find their caller in the column PLAIN of 'seqctl seq busiest --for 1m', for the same " +
+      'key or uid',
     anchor: 'somebody-takes-plain-numbers',
   },
   takeover: {
@@ -48,6 +50,12 @@ const CAUSES = {
     next: "search the application's log for this id: only the library sees the database, and it can take 20s to warn",
     anchor: 'the-owner-sees-no-cause',
   },
+} as const;
+
+/** Replaces the advice for plain numbers once their delay has ended, because a sample sees only future calls. */
+const AFTER_PLAIN_NUMBERS = {
+  summary: 'somebody took plain numbers, as next, INCR, advance and imports do',
+  next: 'the owner does not know the caller: look for a job, script or import that used this counter at that time',
 } as const;
 
 export type DelayKind = keyof typeof CAUSES;
@@ -106,7 +114,8 @@ export function judge(
   if (sentAgoMs !== undefined) evidence.push(`the message was sent ${formatAge(sentAgoMs)} ago${unseen}`);
   else if (blamed !== undefined && blamed !== hold)
     evidence.push('this verdict is on the last delay; --sent TIME gives the one for a particular message');
-  return verdictOf(blamed?.cause ?? (latest === 0n ? 'unusedCounter' : 'none'), evidence);
+  const verdict = verdictOf(blamed?.cause ?? (latest === 0n ? 'unusedCounter' : 'none'), evidence);
+  return blamed?.cause === 'plainNumber' && blamed.agoMs > 0 ? { ...verdict, ...AFTER_PLAIN_NUMBERS } : verdict;
 }
 
 export function verdictLines({ evidence, summary, next, section }: DelayVerdict): string[] {

@@ -97,6 +97,16 @@ describe('the verdict of seq stable', () => {
     expect([summary, next].join()).to.match(/cannot tell.*seqsvr_mark\.holders/);
   });
 
+  it('suggests a sample of calls only while plain numbers hold the counter', () => {
+    expect(verdictFor({ hold: 'plain', plainAgoMs: 0 }).next).to.include('seq busiest');
+    expect(verdictFor({ hold: 'reservation', reservation: open(5), plainAgoMs: 0 }).next).to.include('seq busiest');
+    const past = { plainBeganAgoMs: 72_000, plainAgoMs: 60_000 };
+    for (const { cause, next } of [verdictFor(past), verdictFor({}, { former: [past], sentAgoMs: 65_000 })]) {
+      expect(cause).to.equal('plainNumber');
+      expect(next).to.include('at that time').and.not.to.include('busiest');
+    }
+  });
+
   it('includes the delays at a former owner, and admits that earlier ones may be missing', () => {
     const { cause, evidence } = verdictFor({ knownForMs: 5_000 }, { former: [{ owner: 'a2', takeoverAgoMs: 65_000 }] });
     expect([cause, ...evidence.slice(1)]).to.deep.equal([
