@@ -26,10 +26,11 @@ const GO_TEST = ['go', 'test', '-race', '-vet=off'] as const;
 describe('the Go library', function () {
   this.timeout(LIMIT_MS).slow(LIMIT_MS);
 
-  it('has a README with the tested versions, and with the code that the GORM and pgx applications run', () => {
+  it('has a README with the tested versions, and with links to the code that the GORM and pgx applications run', () => {
     const page = readFileSync(join(projectRoot, 'clients/go/README.md'), 'utf8');
-    const source = ['gorm.go', 'pgx.go'].map((file) => readFileSync(join(APPLICATION, file), 'utf8')).join('');
-    expect(page.replaceAll(EXCERPT, '').match(/^func .*?^}/gms)).to.have.members(source.match(/^func .*?^}/gms)!);
+    for (const file of ['gorm.go', 'pgx.go']) expect(page).to.include(`](../../test/clients/go/application/${file})`);
+    // test/unit/docs.test.ts compares each excerpt with its file.
+    expect(page.replaceAll(EXCERPT, '')).not.to.match(/^func /m);
     const goMod = readFileSync(join(LIBRARY, 'go.mod'), 'utf8');
     const go = /^go (\d+\.\d+)/m.exec(goMod)![1];
     const goRedis = new RegExp(`${GO_REDIS} v(\\S+)`).exec(goMod)![1];

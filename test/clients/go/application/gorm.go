@@ -16,8 +16,9 @@ type service struct {
 	inboxes *seqsvr.Feed[string, message]
 }
 
-// go.suite.ts checks that the README of clients/go shows these functions unchanged.
+// These are the recipes for GORM on PostgreSQL. The README of clients/go links here, so users copy this code.
 
+// save sends, edits or deletes a message. If it is late, it runs again, so the upsert keeps the higher number.
 func (s service) save(db *gorm.DB, m message) error {
 	_, err := s.client.WriteRepeatable(db.Statement.Context, seqsvr.Key(m.Inbox), func(seq int64) error {
 		return db.Exec(`INSERT INTO messages (inbox, id, seq, body, deleted) VALUES (?, ?, ?, ?, ?)
@@ -37,6 +38,7 @@ func (s service) saveBoth(ctx context.Context, a, b message) error {
 	})
 }
 
+// transaction replaces db.Transaction. Call it with s.db.WithContext(ctx), or with tx for a savepoint.
 func (s service) transaction(db *gorm.DB, work func(tx *gorm.DB) error) error {
 	begin := func(_ context.Context, run func(*gorm.DB) error) error { return db.Transaction(run) }
 	return seqsvr.Transaction(db.Statement.Context, begin, func(ctx context.Context, tx *gorm.DB) error {
@@ -44,6 +46,9 @@ func (s service) transaction(db *gorm.DB, work func(tx *gorm.DB) error) error {
 	})
 }
 
+// renumberIfLate gives a message a new number if its transaction committed so late that readers may have passed it.
+// Call it for each message that the transaction wrote, unless the table has the mark. Do NOT repeat the transaction:
+// it has committed, and the variables that it set are valid.
 func (s service) renumberIfLate(ctx context.Context, m message, txErr error) error {
 	late, isLate := errors.AsType[*seqsvr.LateCommitError](txErr)
 	if !isLate {
@@ -59,6 +64,8 @@ func (s service) renumberIfLate(ctx context.Context, m message, txErr error) err
 	return err
 }
 
+// configFor turns on the visibility check in development, which finds a Write inside a forgotten transaction.
+// Create the client with configFor(true, checks).New(rdb). checks must be a pool that writers do not use.
 func configFor(isDevelopment bool, checks *sql.DB) (config seqsvr.Config) {
 	if isDevelopment {
 		config.IsVisible = func(ctx context.Context, inbox seqsvr.Counter, seq int64) (found bool, err error) {
@@ -72,6 +79,8 @@ func configFor(isDevelopment bool, checks *sql.DB) (config seqsvr.Config) {
 
 type tenantKey struct{}
 
+// tenantOptions returns the options of a feed under row-level security. An unshared Read gets the context of its
+// request, Sync or Follow, so put the tenant into that context.
 func tenantOptions(db *gorm.DB) seqsvr.FeedOptions[string, message] {
 	return seqsvr.FeedOptions[string, message]{ // Never Shared.
 		Read: func(ctx context.Context, inbox string, after int64, limit int) (rows []message, err error) {

@@ -8,8 +8,10 @@ import (
 	"seqsvr"
 )
 
-// go.suite.ts checks that the README of clients/go shows this code unchanged.
+// These are the recipes for pgx. The README of clients/go links here, so users copy this code.
+// A server holds the client and a *pgxpool.Pool, and upsert keeps the higher number, like save in gorm.go.
 
+// transaction runs work in a new transaction, and settles its writes after the commit.
 func (s server) transaction(ctx context.Context, work func(context.Context, pgx.Tx) error) error {
 	begin := func(ctx context.Context, run func(pgx.Tx) error) error { return pgx.BeginFunc(ctx, s.db, run) }
 	return seqsvr.Transaction(seqsvr.Independent(ctx), begin, work) // It is never part of an outer transaction.
@@ -23,6 +25,8 @@ func (s server) send(ctx context.Context, m message) (seq int64, err error) {
 	return seq, err
 }
 
+// sendAndCommit is for a transaction that no single function encloses. It uses Reserve, which ignores Transaction and
+// the visibility check. The caller must defer tx.Rollback(ctx) after Begin, so that tx also ends if Reserve fails.
 func (s server) sendAndCommit(ctx context.Context, tx pgx.Tx, m message) (int64, error) {
 	reservation, err := s.client.Reserve(ctx, seqsvr.Key(m.Inbox))
 	if err != nil {
