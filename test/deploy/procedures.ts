@@ -3,7 +3,7 @@ import { messageOf } from '../../src/base/errors.ts';
 import { follow, type Roll, rollOut } from '../harness/cluster/rolling.ts';
 import { application, assertUndisturbed, FollowLoad, showReport } from '../harness/load/follow-load.ts';
 
-export const RESTART = 'Restart the nodes';
+export const RESTART = 'Restart a fleet';
 
 /** Runs `act` under load, prints the figures, and fails if the application was disturbed. */
 export async function underLoad(

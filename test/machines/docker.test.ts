@@ -12,10 +12,10 @@ import { violation } from '../harness/violation.ts';
 import { buildArchive } from './container.ts';
 import { needDebianRoot } from './debian-root.ts';
 import { Engine, STEP_LIMIT_MS, systemFolder } from './engine.ts';
-import { ONE_NODE, scriptsOf, VERSION } from './manual.ts';
+import { containerScripts, scriptsOf, VERSION } from './manual.ts';
 import { temporaryFolder } from '../harness/temporary-folder.ts';
 
-const [SET_UP = '', BACK_UP = '', RESTORE = ''] = scriptsOf('In a container', ONE_NODE);
+const [SET_UP = '', BACK_UP = '', RESTORE = ''] = containerScripts();
 const [, START = '', CREATE = ''] = SET_UP.split('\n');
 const [COMPOSE_BACK_UP = '', COMPOSE_RESTORE = '', CLUSTER_RESTORE = ''] = scriptsOf('With Compose', [
   'deploy/README.md',

@@ -107,7 +107,7 @@ describe('three empty machines without a registry', function () {
     expect(current).not.to.equal(previous);
     expect([first.run('realpath /opt/seqsvr.old'), updatedUnits()]).to.deep.equal([previous, 'seqsvr-alloc.service']);
 
-    first.run(commandsOf('Go back to the previous release').join('\n'));
+    first.run(commandsOf('Roll back one node').join('\n'));
     expect([first.run('realpath /opt/seqsvr /opt/seqsvr.old'), updatedUnits()]).to.deep.equal([
       `${previous}\n${current}`,
       '',

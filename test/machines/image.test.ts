@@ -10,7 +10,7 @@ import { eventually, until } from '../harness/until.ts';
 import { violation } from '../harness/violation.ts';
 import { buildImage, Container, type ContainerOptions, type Image } from './container.ts';
 import { needDebianRoot } from './debian-root.ts';
-import { ONE_NODE, scriptsOf, VERSION } from './manual.ts';
+import { containerScripts, VERSION } from './manual.ts';
 import { Site, UNTIL_LIMIT_MS } from './site.ts';
 
 const DATA = '/var/lib/seqsvr';
@@ -167,7 +167,7 @@ function create(node: Container, command = fromManual(/docker exec -it seqsvr (.
 }
 
 function fromManual(pattern: RegExp): string {
-  return pattern.exec(scriptsOf('In a container', ONE_NODE).join('\n'))![1]!;
+  return pattern.exec(containerScripts().join('\n'))![1]!;
 }
 
 /** Starts the nodes of a Compose file, at the addresses that end in `numbers`. */

@@ -36,6 +36,11 @@ export function scriptsOf(heading: string, pages = PAGES): string[] {
   );
 }
 
+/** The scripts that start, back up and restore a single node in a container. */
+export function containerScripts(): string[] {
+  return ['In a container', 'Back up a container', 'Restore a container'].map((heading) => scriptOf(heading));
+}
+
 /** The commands that the text below a heading quotes. */
 export function quotedCommandsOf(heading: string, pages: readonly string[] = PAGES): string[] {
   return [...sectionOf(heading, pages).matchAll(/`((?:seqctl|seqsvr|sudo) [^`]+)`/g)].map(([, command]) => command!);

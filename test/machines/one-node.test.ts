@@ -19,7 +19,7 @@ import {
   useSite,
 } from './operator.ts';
 
-const [ADD, REPLACE, GROW] = ['Add a machine', 'Replace a machine', 'Grow one node to three'];
+const [ADD, REPLACE, GROW] = ['Add a machine', 'Replace one of three machines', 'Grow one node to three'];
 
 describe("the manual's procedures for machines", () => {
   it('take at most four commands', () => {
@@ -55,7 +55,7 @@ describe('one node that follows the manual under load', function () {
     onNode('sudo systemctl enable --now seqsvr-backup');
     expect(onNode(scriptOf('Install', ONE_NODE))).to.match(/^1$/m);
     await expectBackup(1);
-    await underLocalLoad(() => onNode(scriptOf('Back up', ONE_NODE)));
+    await underLocalLoad(() => onNode(scriptOf('Take a snapshot')));
   });
 
   it('names the user in every command that lacks a permission', () => {
@@ -78,7 +78,7 @@ describe('one node that follows the manual under load', function () {
   it('is restored onto its own disk, repeats no number, and is backed up again', async () => {
     const { clusterId } = JSON.parse(run(commandsOf(GROW)[0]!));
     machine(1).run('rm /var/lib/seqsvr/store-1/db/CURRENT');
-    onNode(confirmingRestore(scriptOf('Restore', ONE_NODE), clusterId));
+    onNode(confirmingRestore(scriptOf('Restore one node'), clusterId));
     await underLocalLoad();
     await expectNewBackup(1);
   });
@@ -88,8 +88,8 @@ describe('one node that follows the manual under load', function () {
     machine(1).run(`systemctl stop seqsvr-serve; cp -r /var/lib/seqsvr copy; chown -R ops: copy
       systemctl start seqsvr-serve; rm *.snap`);
     await underLocalLoad();
-    onNode(`sudo systemctl stop seqsvr-serve; ${scriptOf('Make a copied directory safe', ONE_NODE)}`);
-    const restore = confirmingRestore(scriptOf('Restore', ONE_NODE), clusterId);
+    onNode(`sudo systemctl stop seqsvr-serve; ${scriptOf('Make a copied directory safe')}`);
+    const restore = confirmingRestore(scriptOf('Restore one node'), clusterId);
     onNode(restore.replace('seq.snap', 'copy.snap').replace('auto', '1000000'));
     await underLocalLoad();
   });
@@ -97,7 +97,7 @@ describe('one node that follows the manual under load', function () {
   it('is upgraded without a gap', async () => {
     publishNextRelease();
     copyRelease();
-    onNode(scriptOf('Upgrade', ONE_NODE));
+    onNode(scriptOf('Upgrade one node'));
     await underLocalLoad();
     expect(runsNextRelease(1, 'seqsvr-serve')).to.equal(true);
   });
@@ -163,7 +163,7 @@ describe('one node that follows the manual under load', function () {
 
   it('restarts the process of each machine without a failed call', async () => {
     await undisturbed(async () => {
-      for (const number of [2, 3, 4]) run(forMachine(number, scriptOf("Restart a machine's process")));
+      for (const number of [2, 3, 4]) run(forMachine(number, scriptOf('Restart three machines')));
       await expectCluster([2, 3, 4]);
     });
   });
@@ -182,7 +182,7 @@ describe('one node that follows the manual under load', function () {
     const [checkConfig, checkTls, list, canStop] = quotedCommandsOf("Change a store's address");
     const check = (file: string): string => machine(2).run(`${checkConfig}; ${checkTls}`.replaceAll('FILE', file));
     const issue = scriptOf("Renew a node's certificate").replaceAll('10.0.0.1', '10.0.0.2,10.0.0.9');
-    const [ask, , restart] = quotedCommandsOf('Restart the nodes');
+    const [ask, , restart] = quotedCommandsOf('Restart a fleet');
     machine(2).run('ip addr add 10.0.0.9/24 dev host0');
     machine(2).run("sed -E 's/(10.0.0.2|0.0.0.0):70/10.0.0.9:70/' /etc/seqsvr/store.yaml >moved.yaml");
     expect(() => check('moved.yaml'), 'the old certificates')

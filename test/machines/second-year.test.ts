@@ -24,7 +24,7 @@ function forReplacements(script: string): string {
 /** Follows the manual to put the machine `old` + 3 in the place of `old`. */
 function replace(old: number): void {
   run(
-    scriptOf('Replace a machine')
+    scriptOf('Replace one of three machines')
       .replaceAll('10.0.0.4', `10.0.0.${old + 3}`)
       .replace('10.0.0.1', `10.0.0.${old}`),
   );
@@ -132,7 +132,8 @@ describe('three machines in their second year', function () {
 
   it('are restored from their backup, with a warning, and without the revoked token', async () => {
     const { clusterId } = JSON.parse(run('seqctl snapshot verify seq.snap -o json'));
-    const said = run(`exec 2>&1\n${confirmingRestore(forReplacements(scriptOf('Restore')), clusterId)}`);
+    const restore = forReplacements(scriptOf('Restore three machines'));
+    const said = run(`exec 2>&1\n${confirmingRestore(restore, clusterId)}`);
     expect(said).to.match(/warning: the tokens from .*client 'orders'.* revoked/);
     await undisturbed(() => expectCluster(REPLACEMENTS));
     expect([httpStatusAt(4, 'orders'), httpStatusAt(4, 'billing')]).to.deep.equal(['401', '200']);

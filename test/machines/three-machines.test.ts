@@ -19,7 +19,9 @@ import {
   useSite,
 } from './operator.ts';
 
-const REPLACE = 'Replace a machine';
+const REPLACE = 'Replace one of three machines';
+const RESTORE = 'Restore three machines';
+const UPGRADE = 'Upgrade three machines';
 
 describe('three machines from init --hosts', function () {
   useSite(this);
@@ -58,7 +60,7 @@ describe('three machines from init --hosts', function () {
   it('are restored onto old data, an empty disk and an empty machine, and keep their settings', async () => {
     machine(1).run("echo 'raiseAhead: 50s' >>/etc/seqsvr/alloc.yaml");
     const { clusterId } = JSON.parse(run('seqctl snapshot verify seq.snap -o json'));
-    const [stop, restore, install, check] = confirmingRestore(scriptOf('Restore'), clusterId).split('\n\n');
+    const [stop, restore, install, check] = confirmingRestore(scriptOf(RESTORE), clusterId).split('\n\n');
     run('seqctl seq advance --key later --to 5000000');
     run(stop!);
     machine(2).run('rm -r /var/lib/seqsvr/*');
@@ -97,13 +99,14 @@ describe('three machines from init --hosts', function () {
   });
 
   it('are upgraded, rolled back and rebooted without a failed call', async () => {
-    const [save, ...checks] = quotedCommandsOf('Upgrade');
+    const [save, ...checks] = quotedCommandsOf(UPGRADE);
+    const [, upgradeOne] = scriptsOf(UPGRADE);
     const upgraded = (): number[] => numbers.filter((number) => runsNextRelease(number, 'seqsvr'));
     publishNextRelease();
     await undisturbed(async () => {
-      run([save, ...numbers.map((number) => forMachine(number, scriptOf('Upgrade'))), ...checks].join('\n'));
+      run([save, ...numbers.map((number) => forMachine(number, upgradeOne!)), ...checks].join('\n'));
       expect(upgraded()).to.deep.equal(numbers);
-      run(scriptOf('Undo an upgrade'));
+      run(scriptOf('Roll back three machines'));
       const active = machine(await expectCluster(numbers));
       const { pid } = active;
       active.run('systemd-run --on-active 1ms --timer-property AccuracySec=1ms systemctl reboot');

@@ -10,7 +10,7 @@ import { projectRoot } from '../project-root.ts';
 /** The interval between two checks of the cluster's status, in ms. */
 const LOOK_EVERY_MS = 500;
 const HEALTHY_LIMIT_MS = 60_000;
-const PAGES = ['docs/operations/changes.md', 'docs/operations/scaling.md', 'docs/operations/upgrade.md'];
+const PAGES = ['docs/operations/changes.md', 'docs/operations/upgrade.md'];
 
 /** A cluster on which the manual's procedures run. */
 export interface Roll {
@@ -29,7 +29,7 @@ export async function replaceStores(roll: Roll, procedure = 'Upgrade a store'): 
 
 /** Restarts all AllocSvrs one after another. */
 export function replaceAllocs(roll: Roll): Promise<void> {
-  return rollOut(roll, 'Restart the nodes', roll.cluster.allocNames);
+  return rollOut(roll, 'Restart a fleet', roll.cluster.allocNames);
 }
 
 /**
@@ -57,7 +57,7 @@ export async function follow(
   let output = '';
   for (const step of stepsOf(procedure)) {
     for (const [, command = ''] of step.matchAll(/`((?:seqctl|sudo) [^`]+)`/g)) {
-      if (step.includes('If it says so') && !output.includes(command)) continue;
+      if (step.includes('If the check suggests it') && !output.includes(command)) continue;
       const [tool, ...args] = command.split(' ').flatMap((word) => (words[word] ?? word).split(' '));
       if (tool === 'sudo') await systemctl(roll, args.join(' '), words.NAME);
       else output = await type(roll, step.includes('to confirm') ? [...args, '--yes'] : args);
