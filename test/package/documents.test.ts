@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import { DEFAULT_PORT } from '../../src/cli/connect/connection.ts';
 import { HTTP_PROXY_OFFSET, REDIS_OFFSET } from '../../src/cli/dev/layout.ts';
+import { freePort } from '../harness/ports.ts';
 import { projectRoot } from '../harness/project-root.ts';
 import { type Block, blocksOf } from '../harness/blocks.ts';
 import { skip } from '../harness/skip.ts';
@@ -14,6 +15,7 @@ import type { Outcome } from './project.ts';
 const USUAL_ADDRESS = `127.0.0.1:${DEFAULT_PORT}`;
 const USUAL_HTTP_ADDRESS = `127.0.0.1:${DEFAULT_PORT + HTTP_PROXY_OFFSET}`;
 const USUAL_REDIS_CLI = `redis-cli -p ${DEFAULT_PORT + REDIS_OFFSET}`;
+const USUAL_WEB_PORT = '8080';
 /** Languages that are run: by a shell, compiled for Node, and by python3. */
 const RUN = ['sh', 'ts', 'python'];
 /** Languages that are only looked at. A block says one, so that none hides from here. */
@@ -73,8 +75,8 @@ describe('the code blocks in the documentation', function () {
   }
 
   it('include a feed in the README that delivers an edited message', async () => {
-    const block = found.find(({ page, text }) => page === 'README.md' && text.includes('feed.sync('))!;
-    const edit = "await inbox.write(async (seq) => db.set('message-1', { seq, text: 'edited' }));";
+    const block = found.find(({ page, text }) => page === 'README.md' && text.includes('seqsvr/device'))!;
+    const edit = /^await .*\.write\(.*/m.exec(block.text)![0].replace("'hello'", "'edited'");
     const text = block.text.replace('const feed =', `${edit}\n$&`);
     const { code, out, talk } = await runTypeScript({ ...block, text });
     expect(code, talk).to.equal(0);
@@ -99,7 +101,8 @@ describe('the code blocks in the documentation', function () {
   /** Compiled against the installed package, with all its types checked, then run. */
   async function runTypeScript({ text, line }: Block): Promise<Outcome> {
     const name = `block-${line}`;
-    const source = `${text.replaceAll(USUAL_ADDRESS, stranger.address)}\nexport {};\n`;
+    const code = text.replaceAll(USUAL_WEB_PORT, String(await freePort())).replaceAll(USUAL_ADDRESS, stranger.address);
+    const source = `${code}\nexport {};\n`;
     writeFileSync(join(stranger.folder, `${name}.ts`), source);
     const tsc = join(projectRoot, 'node_modules', 'typescript', 'bin', 'tsc');
     const flags = [

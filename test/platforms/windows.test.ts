@@ -53,7 +53,7 @@ describe('Node for Windows under Wine, in a path with spaces and accented letter
     for (const command of [`node '${program}' `, 'curl.exe ', 'Stop-Process ', '$env:SEQSVR_ENDPOINTS = '])
       expect(banner).to.include(`\n  ${command}`);
 
-    const first = blocksOf(readFileSync('README.md', 'utf8')).find(({ language }) => language === 'ts')!;
+    const first = blocksOf(readFileSync('README.md', 'utf8')).find(({ text }) => text.includes('.next()'))!;
     writeFileSync(at('first.mjs'), first.text.replace('7070', String(port)));
     expect(await wine.start(['node', 'first.mjs']).output()).to.equal('1n');
     expectSeq(await ask('seq next --key order-2026'), '2');
