@@ -26,7 +26,7 @@ const PAUSE_MS = 7_000;
 const CALM_MS = 6_000;
 const PROGRAM_LIMIT_MS = 120_000;
 
-describe('the recipes of docs/stores.md (long)', function () {
+describe('the recipes of examples/databases (long)', function () {
   this.timeout(LIMIT_MS);
   let folder: string;
   let port: number;

@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.ts';
 import { freeServePort, ServedNode } from '../harness/cluster/served-node.ts';
+import { statementsOf } from '../harness/examples.ts';
 import { times } from '../harness/feed/scene.ts';
 import { findProgram } from '../harness/processes/find-program.ts';
 import { type PostgresServer, startPostgresServer } from '../harness/processes/postgres.ts';
@@ -11,7 +12,7 @@ import { skip } from '../harness/skip.ts';
 import { pause, until } from '../harness/until.ts';
 import { violation } from '../harness/violation.ts';
 import { type Backend, bodiesOf, type Device, openRxDb, openWatermelonDb } from './sync-clients/devices.ts';
-import { fetchSyncClients, importRecipes, SCHEMA } from './sync-clients/recipes.ts';
+import { fetchSyncClients, importRecipes } from './sync-clients/recipes.ts';
 import { temporaryFolder } from '../harness/temporary-folder.ts';
 
 const LIMIT_MS = 300_000;
@@ -27,7 +28,7 @@ const SLOW_WRITERS = `
   CREATE TRIGGER delay AFTER INSERT OR UPDATE ON notes
     FOR EACH ROW WHEN (NEW.body LIKE 'slow%') EXECUTE FUNCTION delay()`;
 
-describe('the recipes of docs/sync-clients.md (long)', function () {
+describe('the recipes of examples/sync-clients (long)', function () {
   this.timeout(LIMIT_MS);
   const devices: Device[] = [];
   let folder: string | undefined;
@@ -46,10 +47,10 @@ describe('the recipes of docs/sync-clients.md (long)', function () {
     postgres = await startPostgresServer(program, folder);
     const databaseUrl = `postgres://${postgres.user}@127.0.0.1:${postgres.port}/postgres`;
     recipes = await importRecipes({ endpoint: `127.0.0.1:${port}`, databaseUrl });
-    const { primary } = recipes.db;
-    await primary.query(`${SCHEMA}${SLOW_WRITERS}`);
-    const query = primary.query.bind(primary);
-    primary.query = (...args: unknown[]) => (queryCount++, query(...args));
+    const { pool } = recipes.notes;
+    for (const statement of [...statementsOf('sync-clients/schema.sql'), SLOW_WRITERS]) await pool.query(statement);
+    const query = pool.query.bind(pool);
+    Object.assign(pool, { query: (text: string, values: unknown[]) => (queryCount++, query(text, values)) });
     await startSeqsvr();
   });
 
@@ -61,7 +62,7 @@ describe('the recipes of docs/sync-clients.md (long)', function () {
   afterEach(() => Promise.all(devices.splice(0).map((device) => device.close())));
 
   after(async () => {
-    await Promise.all([recipes?.db.client.close(), recipes?.db.primary.end()]);
+    await Promise.all([recipes?.notes.client.close(), recipes?.notes.pool.end()]);
     await Promise.all([node?.stop(), postgres?.stop()]);
   });
 
@@ -132,7 +133,7 @@ describe('the recipes of docs/sync-clients.md (long)', function () {
       push: recipes.rxdb.push,
       async pull(_space, checkpoint) {
         const { rows, resume } = await recipes.notes.feed.sync(space, (checkpoint as { cursor?: string })?.cursor);
-        const documents = rows.map(({ id, body }: Record<string, string>) => ({ id, body, _deleted: false }));
+        const documents = rows.map(({ id, body }) => ({ id, body, _deleted: false }));
         return { documents, checkpoint: { cursor: resume } };
       },
     };
@@ -177,7 +178,7 @@ describe('the recipes of docs/sync-clients.md (long)', function () {
 
   async function table(): Promise<Record<string, string>> {
     const sql = 'SELECT id, body FROM notes WHERE space = $1 AND body IS NOT NULL';
-    return bodiesOf((await recipes.db.primary.query(sql, [space])).rows);
+    return bodiesOf((await recipes.notes.pool.query(sql, [space])).rows);
   }
 
   /** Makes one write for each size, with that many new notes. */
@@ -186,13 +187,13 @@ describe('the recipes of docs/sync-clients.md (long)', function () {
       const ids = Array.from({ length: size }, () => `seed-${at}-${randomUUID()}`);
       await recipes.notes.save(
         space,
-        ids.map((id) => ({ id, body: 'seed' })),
+        ids.map((id) => ({ id, body: 'seed', conflictsWith: () => false })),
       );
     }
   }
 
   async function untilStable(): Promise<void> {
-    const counter = recipes.db.client.key(space);
+    const counter = recipes.notes.client.key(space);
     await until('the cursors can reach the counter', WAIT_LIMIT_MS, async () => {
       const { stable, latest } = await counter.stability();
       return stable === latest || undefined;

@@ -1,21 +1,21 @@
 import { type ChildProcess, fork } from 'node:child_process';
 import { once } from 'node:events';
-import type { Reply, Request } from './schema-process.ts';
-import type { SchemaRecipes } from './schema-recipes.ts';
+import type { Name, Reply, Request } from './schema-process.ts';
+import type * as recipes from './schema-recipes.ts';
 
-type Name = 'change' | 'renameIssue' | 'addComment' | 'deleteIssue' | 'syncWorkspace' | 'move';
+export type SchemaRecipes = typeof recipes;
 
 export const KILLED = 'the process was killed';
 
-/** Runs the functions of docs/existing-schema.md in a process of its own, which a test can kill. */
+/** Runs the functions of examples/existing-schema in a process of its own, which a test can kill. */
 export class RemoteRecipes {
-  readonly #moduleUrl: string;
+  readonly #env: NodeJS.ProcessEnv;
   readonly #waiting = new Map<number, (reply: Reply) => void>();
   #child: ChildProcess | undefined;
   #callCount = 0;
 
-  constructor(moduleUrl: string) {
-    this.#moduleUrl = moduleUrl;
+  constructor(settings: Record<string, string>) {
+    this.#env = { ...process.env, ...settings };
   }
 
   /** Starts the process if none runs. */
@@ -24,7 +24,7 @@ export class RemoteRecipes {
     ...args: Parameters<SchemaRecipes[Called]>
   ): Promise<Awaited<ReturnType<SchemaRecipes[Called]>>> {
     const request: Request = { id: ++this.#callCount, name, args };
-    this.#child ??= fork(new URL('schema-process.ts', import.meta.url), [this.#moduleUrl]).on(
+    this.#child ??= fork(new URL('schema-process.ts', import.meta.url), { env: this.#env }).on(
       'message',
       (reply: Reply) => this.#waiting.get(reply.id)?.(reply),
     );

@@ -1,9 +1,11 @@
-// This process is an application or a mover. It runs the functions of docs/existing-schema.md that its parent asks for.
-// Its argument is the URL of that page's compiled module.
+// This process is an application or a mover. Its parent calls the functions of examples/existing-schema in it.
+import * as recipes from './schema-recipes.ts';
+
+export type Name = 'change' | 'renameIssue' | 'addComment' | 'deleteIssue' | 'syncWorkspace' | 'move';
 
 export interface Request {
   readonly id: number;
-  readonly name: string;
+  readonly name: Name;
   readonly args: readonly unknown[];
 }
 
@@ -14,12 +16,12 @@ export interface Reply {
 }
 
 process.on('disconnect', () => process.exit());
-const loading = import(process.argv[2]!);
 process.on('message', (request: Request) => void answer(request));
 
 async function answer({ id, name, args }: Request): Promise<void> {
-  const recipes = await loading;
-  const reply: Reply = await recipes[name](...args).then(
+  // oxlint-disable-next-line import/namespace -- The type checker knows that every Name is exported.
+  const call = recipes[name] as (...args: readonly unknown[]) => Promise<unknown>;
+  const reply: Reply = await call(...args).then(
     (result: unknown) => ({ id, result }),
     ({ message, code }: Error & { code?: unknown }) => ({ id, failure: { message, code } }),
   );

@@ -1,21 +1,17 @@
 import { randomInt } from 'node:crypto';
-import { copyFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { expect } from 'chai';
 import { type Page, positionOf } from '../../src/client/client.ts';
 import { TestCluster } from '../harness/cluster/cluster.ts';
+import { importWith, statementsOf } from '../harness/examples.ts';
 import { Database } from '../harness/processes/mark-database.ts';
 import { startPgBouncer } from '../harness/processes/pgbouncer.ts';
 import { startSqlServer } from '../harness/processes/sql-server.ts';
-import { projectRoot } from '../harness/project-root.ts';
 import { SeededRandom } from '../harness/seeded-random.ts';
 import { skip } from '../harness/skip.ts';
 import { eventually, pause } from '../harness/until.ts';
 import { violation } from '../harness/violation.ts';
-import { compileInto } from '../harness/compile-recipes.ts';
-import { KILLED, RemoteRecipes } from './remote-recipes.ts';
-import { type Change, CODE_BLOCKS, type SchemaRecipes, SQL_STATEMENTS } from './schema-recipes.ts';
-import { temporaryFolder } from '../harness/temporary-folder.ts';
+import { KILLED, RemoteRecipes, type SchemaRecipes } from './remote-recipes.ts';
+import type { Change, Home } from './schema-recipes.ts';
 
 const SEED = Number(process.env['SEQSVR_MARK_SEED'] ?? randomInt(2 ** 31));
 const RUN_MS = 1_000 * Number(process.env['SEQSVR_MARK_SECONDS'] ?? 60);
@@ -26,20 +22,18 @@ const SQLSTATE = /^\d\w{4}$/;
 const COLUMNS = { projects: 'name', issues: 'title', comments: 'body' };
 const OTHER_HOME = { east: 'west', west: 'east' } as const;
 
-type Home = keyof typeof OTHER_HOME;
-
 interface Device {
   readonly workspace: string;
   readonly copy: Map<string, object>;
   cursor: string;
 }
 
-describe('the recipes of docs/existing-schema.md, on two servers behind PgBouncer', function () {
+describe('the recipes of examples/existing-schema, on two servers behind PgBouncer', function () {
   this.timeout(RUN_MS + 300_000);
   const cleanUps: (() => unknown)[] = [];
   const databases = {} as Record<Home, Database>;
   let cluster: TestCluster;
-  let moduleUrl: string;
+  let settings: Record<string, string>;
   let recipes: SchemaRecipes;
 
   before(async function () {
@@ -52,21 +46,15 @@ describe('the recipes of docs/existing-schema.md, on two servers behind PgBounce
       databases[home] = await Database.create(server);
       cleanUps.push(() => databases[home].admin[Symbol.asyncDispose]());
       const { user, database } = databases[home].address;
-      urls[home] = `'postgresql://${user}@127.0.0.1:${pooler.port}/${database}'`;
+      urls[home] = `postgresql://${user}@127.0.0.1:${pooler.port}/${database}`;
       await adopt(databases[home]);
     }
     await databases.east.admin.query('CREATE TABLE workspaces (name text PRIMARY KEY, home text)');
     cluster = await TestCluster.start({ stores: 1, allocs: 1 });
     cleanUps.push(() => cluster.dispose());
-    const scratch = temporaryFolder({ isInProject: true });
-    copyFileSync(join(projectRoot, 'examples/move/move.ts'), join(scratch, 'move.ts'));
-    moduleUrl = await compileInto(scratch, CODE_BLOCKS, {
-      "['127.0.0.1:7070']": JSON.stringify(cluster.endpoints),
-      'process.env.DATABASE_URL': urls.east,
-      'process.env.EAST_URL': urls.east,
-      'process.env.WEST_URL': urls.west,
-    });
-    recipes = await import(moduleUrl);
+    const endpoints = cluster.endpoints.join();
+    settings = { SEQSVR_ENDPOINTS: endpoints, DATABASE_URL: urls.east, EAST_URL: urls.east, WEST_URL: urls.west };
+    recipes = await importWith(settings, () => import('./schema-recipes.ts'));
     const pools = [recipes.primary, ...Object.values(recipes.shards)];
     cleanUps.push(() => Promise.all([recipes.client.close(), ...pools.map((pool) => pool.end())]));
   });
@@ -89,8 +77,8 @@ describe('the recipes of docs/existing-schema.md, on two servers behind PgBounce
     await recipes.move('gone', 'east', 'west');
     const edit = 'UPDATE issues SET seq = $2 WHERE workspace = $1';
     const insert = "INSERT INTO issues (workspace, seq, id, project) VALUES ($1, $2, 'new', 'p0')";
-    const changes = [edit, insert].map((statement) => () => recipes.changeIn(east!, 'gone', statement));
-    for (const stale of [() => recipes.sourceOf(east!, recipes.TABLES).read('gone', 0n, 9), ...changes])
+    const changes = [edit, insert].map((statement) => () => recipes.changeIn(east, 'gone', statement));
+    for (const stale of [() => recipes.sourceOf(east, recipes.TABLES).read('gone', 0n, 9), ...changes])
       expect(await stale().catch((error: unknown) => error)).to.include({ code: '55000' });
     expect(await recipes.renameIssue('gone', 'i0', 'renamed')).to.equal(1);
     await expectEqual(device, 3);
@@ -117,12 +105,12 @@ describe('the recipes of docs/existing-schema.md, on two servers behind PgBounce
 
   it('merges the rows of two databases, and passes no open writer in either', async () => {
     const { east, west } = recipes.shards;
-    const feed = recipes.feedOver(recipes.sourceOf(east!, ['projects']), recipes.sourceOf(west!, ['issues']));
+    const feed = recipes.feedOver(recipes.sourceOf(east, ['projects']), recipes.sourceOf(west, ['issues']));
     const insertInto = (table: string) =>
       `INSERT INTO ${table} (workspace, seq, id) SELECT $1, $2, $3 || n FROM generate_series(1, 300) AS n`;
     for (const prefix of 'abc') {
-      await recipes.changeIn(east!, 'split', insertInto('projects'), prefix);
-      await recipes.changeIn(west!, 'split', insertInto('issues'), prefix);
+      await recipes.changeIn(east, 'split', insertInto('projects'), prefix);
+      await recipes.changeIn(west, 'split', insertInto('issues'), prefix);
     }
     const device: Device = { workspace: 'split', copy: new Map(), cursor: '0' };
     for (let more = true; more;) more = receive(device, await feed.sync('split', device.cursor));
@@ -132,7 +120,7 @@ describe('the recipes of docs/existing-schema.md, on two servers behind PgBounce
         "INSERT INTO issues (workspace, id, seq) VALUES ('split', 'slow', ?)",
         await recipes.client.key('split').next(),
       );
-      await recipes.changeIn(east!, 'split', insertInto('projects'), 'd');
+      await recipes.changeIn(east, 'split', insertInto('projects'), 'd');
       await recipes.client.key('split').stable({ after: 7n, waitMs: 30_000 });
       await pause(1_000);
       receive(device, await feed.sync('split', device.cursor));
@@ -143,7 +131,8 @@ describe('the recipes of docs/existing-schema.md, on two servers behind PgBounce
   it('moves 100,000 rows while another workspace goes on', async () => {
     const device = await openWorkspace('large', { commentCount: 99_998 });
     await openWorkspace('bystander', { commentCount: 0 });
-    for (const [from, to] of Object.entries(OTHER_HOME)) {
+    for (const from of ['east', 'west'] as const) {
+      const to = OTHER_HOME[from];
       const moved = new AbortController();
       const longestWaitMs = async (workspace: string): Promise<number> => {
         let longestMs = 0;
@@ -172,7 +161,7 @@ describe('the recipes of docs/existing-schema.md, on two servers behind PgBounce
       const first = await openWorkspace(workspace, { commentCount: 1_500 });
       devices.push(first, { ...first, copy: new Map() });
     }
-    const [busy, late, mover] = [0, 1, 2].map(() => new RemoteRecipes(moduleUrl)) as [
+    const [busy, late, mover] = [0, 1, 2].map(() => new RemoteRecipes(settings)) as [
       RemoteRecipes,
       RemoteRecipes,
       RemoteRecipes,
@@ -315,7 +304,7 @@ describe('the recipes of docs/existing-schema.md, on two servers behind PgBounce
   }
 });
 
-/** Creates the tracker's tables as they are before seqsvr, and then runs the page's statements for each. */
+/** Creates the tracker's tables as they are before seqsvr, and then runs the example's statements for each. */
 async function adopt(database: Database): Promise<void> {
   const parents = { projects: '', issues: 'project', comments: 'issue' };
   await database.install();
@@ -325,6 +314,7 @@ async function adopt(database: Database): Promise<void> {
     await database.admin.query(
       `CREATE TABLE ${table} (workspace text, id text, ${own} text, ${key} PRIMARY KEY (workspace, id))`,
     );
-    for (const statement of SQL_STATEMENTS) await database.admin.query(statement.replaceAll('issues', table));
+    for (const statement of statementsOf('existing-schema/prepare.sql'))
+      await database.admin.query(statement.replaceAll('issues', table));
   }
 }

@@ -1,10 +1,11 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import type { Pool } from 'pg';
-import { positionOf, type SeqClient } from '../../src/client/client.ts';
+import { Device } from '../../examples/messenger/device.ts';
+import { positionOf } from '../../src/client/client.ts';
 import { blocksOf } from '../harness/blocks.ts';
 import { freeServePort, ServedNode } from '../harness/cluster/served-node.ts';
+import { importWith, statementsOf } from '../harness/examples.ts';
 import { times } from '../harness/feed/scene.ts';
 import { Database } from '../harness/processes/mark-database.ts';
 import { type SqlServer, startSqlServer } from '../harness/processes/sql-server.ts';
@@ -12,50 +13,27 @@ import { projectRoot } from '../harness/project-root.ts';
 import { skip } from '../harness/skip.ts';
 import { scaled } from '../harness/slowdown.ts';
 import { until } from '../harness/until.ts';
-import { compileRecipes } from '../harness/compile-recipes.ts';
 import { temporaryFolder } from '../harness/temporary-folder.ts';
 
-const BLOCKS = blocksOf(readFileSync(join(projectRoot, 'docs', 'messenger.md'), 'utf8'));
+const EXAMPLE = join(projectRoot, 'examples', 'messenger');
 /** This timeout outlasts a restart and the write timeout that follows it. */
 const PATIENT_MS = scaled(40_000, { timerMs: 25_000 });
 
-interface Position {
-  readonly upTo: string;
-  readonly early: readonly string[];
+async function importRecipes() {
+  return {
+    ...(await import('../../examples/messenger/db.ts')),
+    ...(await import('../../examples/messenger/send.ts')),
+    ...(await import('../../examples/messenger/sync.ts')),
+    ...(await import('../../examples/messenger/unread.ts')),
+    ...(await import('../../examples/messenger/without-cursor.ts')),
+  };
 }
 
-interface Device {
-  readonly user: string;
-  readonly rows: Map<string, { readonly id: string; readonly body: string | null }>;
-  readonly cursors: Record<string, string>;
-  readonly resumes: Record<string, string>;
-  apply(update: object): void;
-  addHistory(counter: string, rows: readonly object[]): void;
-  badge(conversation: string): number;
-  position(conversation: string): Position | undefined;
-}
-
-/** The exports of the code blocks in docs/messenger.md. */
-interface Recipes {
-  readonly db: Pool;
-  readonly client: SeqClient;
-  readonly Device: new (user: string, channels: string[]) => Device;
-  send(counters: string[], message: Record<'id' | 'conversation' | 'sender' | 'body', string>): Promise<bigint[]>;
-  edit(counters: string[], id: string, sender: string, body: string | null): Promise<unknown>;
-  serve(cursors: Record<string, string>, push: (update: object) => unknown, signal: AbortSignal): Promise<void>;
-  presentOf(counters: string[]): Promise<Record<string, string>>;
-  history(counter: string, conversation: string, before?: string): Promise<{ id: string; first_seq: string }[]>;
-  markRead(user: string, conversation: string, position: Position): Promise<bigint[]>;
-  badges(user: string, channels: string[]): Promise<Record<string, number>>;
-  rowsAfter(counter: string, highest: string, waitMs?: number): Promise<{ id: string; seq: string }[]>;
-  positionAt(counter: string, conversation: string, highest: string): Promise<Position>;
-}
-
-describe('the recipes of docs/messenger.md', function () {
+describe('the recipes of examples/messenger', function () {
   this.timeout(4 * PATIENT_MS);
   const cleanUps: (() => unknown)[] = [];
   const served: Promise<void>[] = [];
-  let recipes: Recipes;
+  let recipes: Awaited<ReturnType<typeof importRecipes>>;
   let node: ServedNode;
   let startNode: () => Promise<unknown>;
   let offline: AbortController;
@@ -66,9 +44,9 @@ describe('the recipes of docs/messenger.md', function () {
     cleanUps.push(() => server.stop());
     const database = await Database.create(server);
     cleanUps.push(() => database[Symbol.asyncDispose]());
-    const textOf = (language: string): string => BLOCKS.find((block) => block.language === language)!.text;
-    await database.admin.query(textOf('sql'));
-    await database.shell(textOf('sh'), { cwd: projectRoot });
+    for (const statement of statementsOf('messenger/schema.sql')) await database.admin.query(statement);
+    const [protect] = blocksOf(readFileSync(join(EXAMPLE, 'README.md'), 'utf8'));
+    await database.shell(protect!.text, { cwd: EXAMPLE });
     const [scratch, port] = [temporaryFolder({ isInProject: true }), await freeServePort()];
     startNode = () => {
       node = new ServedNode(['serve', '--data', scratch, '--port', String(port)]);
@@ -77,13 +55,8 @@ describe('the recipes of docs/messenger.md', function () {
     await startNode();
     cleanUps.push(() => node.stop());
     const { user, port: databasePort, database: name } = database.address;
-    recipes = await compileRecipes<Recipes>(
-      BLOCKS.filter(({ language }) => language === 'ts'),
-      {
-        '127.0.0.1:7070': `127.0.0.1:${port}`,
-        'process.env.DATABASE_URL': `'postgresql://${user}@127.0.0.1:${databasePort}/${name}'`,
-      },
-    );
+    const url = `postgresql://${user}@127.0.0.1:${databasePort}/${name}`;
+    recipes = await importWith({ SEQSVR_ENDPOINTS: `127.0.0.1:${port}`, DATABASE_URL: url }, importRecipes);
     cleanUps.push(() => Promise.all([recipes.client.close(), recipes.db.end()]));
   });
 
@@ -109,7 +82,7 @@ describe('the recipes of docs/messenger.md', function () {
     const conversation = kind === 'inbox' ? `bob+${user}` : `channel/${userCount}`;
     const channels = kind === 'inbox' ? [] : [conversation];
     const counters = kind === 'inbox' ? [`inbox/${user}`, `inbox/bob-${userCount}`] : channels;
-    const [phone, laptop] = times(2, () => connect(new recipes.Device(user, channels))) as [Device, Device];
+    const [phone, laptop] = times(2, () => connect(new Device(user, channels))) as [Device, Device];
     return {
       phone,
       laptop,
@@ -198,30 +171,31 @@ describe('the recipes of docs/messenger.md', function () {
     expect(rows).to.deep.equal([{ body: 'new' }]);
   });
 
-  it('starts a device at the present, and loads its history backwards without undoing a deletion', async () => {
-    const [conversation, device] = ['channel/long', new recipes.Device('newcomer', ['channel/long'])];
+  it('starts a device at the present, and loads older messages without undoing a deletion', async () => {
+    const [conversation, device] = ['channel/long', new Device('newcomer', ['channel/long'])];
     const send = (id: string) => recipes.send([conversation], { id, conversation, sender: 'bob', body: 'hello' });
     for (let at = 1; at <= 30; at++) await send(`m${at}`);
     await until('the messages are no longer recent', PATIENT_MS, async () => {
       Object.assign(device.resumes, await recipes.presentOf(Object.keys(device.resumes)));
       return expect(positionOf(device.resumes[conversation])).to.equal('30');
     });
-    const newest = await recipes.history(conversation, conversation);
+    const newest = await recipes.olderMessages(conversation, conversation);
     connect(device);
     await Promise.all([recipes.edit([conversation], 'm30', 'bob', null), send('m31')]);
     await until('the changes arrive', PATIENT_MS, () => expect(device.rows.size).to.equal(2));
-    const older = await recipes.history(conversation, conversation, newest.at(-1)!.first_seq);
+    const older = await recipes.olderMessages(conversation, conversation, newest.at(-1)!.first_seq);
     expect([newest[0]!.id, newest.length, older[0]!.id, older.length]).to.deep.equal(['m30', 20, 'm10', 10]);
-    device.addHistory(conversation, [...newest, ...older]);
+    device.addOlder(conversation, [...newest, ...older]);
     expect([device.rows.size, device.rows.get(`${conversation} m30`)!.body]).to.deep.equal([31, null]);
   });
 
   it('gives no position while a device is still catching up', () => {
-    const device = new recipes.Device('ada', []);
-    const rows = [{ id: 'a', conversation: 'chat', sender: 'bob', body: 'hello', seq: '9', first_seq: '9' }];
-    device.apply({ id: 'inbox/ada', rows, cursor: '9', more: true });
+    const device = new Device('ada', []);
+    const message = { id: 'a', conversation: 'chat', sender: 'bob', body: 'hello', seq: '9', first_seq: '9' };
+    const rows = [{ ...message, read_up_to: null, read_early: null }];
+    device.apply({ id: 'inbox/ada', rows, cursor: '9', resume: 'r9', more: true });
     expect(device.position('chat')).to.equal(undefined);
-    device.apply({ id: 'inbox/ada', rows: [], cursor: '100', more: false });
+    device.apply({ id: 'inbox/ada', rows: [], cursor: '100', resume: 'r100', more: false });
     expect(device.position('chat')).to.deep.equal({ upTo: '100', early: [] });
   });
 
@@ -229,7 +203,7 @@ describe('the recipes of docs/messenger.md', function () {
     const channels = times(500, (at) => `channel/many-${at}`);
     for (const conversation of channels.slice(0, 150))
       await recipes.send([conversation], { id: 'a', conversation, sender: 'bob', body: 'hello' });
-    const device = connect(new recipes.Device('busy', channels));
+    const device = connect(new Device('busy', channels));
     await until('the device has caught up', PATIENT_MS, () => expect(device.rows.size).to.equal(150));
     await recipes.send([channels[499]!], { id: 'a', conversation: channels[499]!, sender: 'bob', body: 'hello' });
     await until('the device has caught up', PATIENT_MS, () => expect(device.badge(channels[499]!)).to.equal(1));

@@ -22,7 +22,7 @@ export interface Run {
 /** Starts the followers, and returns a function that stores a message for inboxes in ascending order. */
 export type Way = (run: Run) => Promise<(inboxes: string[], id: string) => Promise<unknown>>;
 
-/** A file of docs/stores.md. The drivers are not installed when this is compiled, so it has no types. */
+/** A file of examples/databases. The drivers are not installed when this is compiled, so it has no types. */
 type Recipe = Awaited<ReturnType<typeof importRecipe>>;
 type Numbered = { readonly id: string; readonly seq: unknown };
 

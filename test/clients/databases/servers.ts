@@ -5,13 +5,14 @@ import { connect } from 'node:net';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { messageOf } from '../../../src/base/errors.ts';
+import { statementsOf } from '../../harness/examples.ts';
 import { freePort, freePorts } from '../../harness/ports.ts';
 import { GuardedProcess } from '../../harness/processes/guarded-process.ts';
 import { type Env, run } from '../../harness/processes/run.ts';
 import { until } from '../../harness/until.ts';
 import { MAVEN_CLASS_PATH, QUICK_JVM } from '../languages/java.ts';
 import { HERE, installOnce, WORK } from '../languages/language.ts';
-import { cassandraSchema, loadDriver, DATABASES_FOLDER } from './recipes.ts';
+import { loadDriver, DATABASES_FOLDER } from './recipes.ts';
 
 const START_LIMIT_MS = 240_000;
 const FETCH_LIMIT_MS = 600_000;
@@ -99,7 +100,8 @@ export class DatabaseServers {
           const { rows } = await admin.execute('SELECT tokens FROM system.peers');
           return rows.filter((peer: { tokens: unknown }) => peer.tokens).length === count - 1;
         });
-      for (const statement of cassandraSchema()) await admins[0].execute(statement.replace(': 3}', `: ${count}}`));
+      for (const statement of statementsOf('databases/cassandra.cql'))
+        await admins[0].execute(statement.replace(': 3}', `: ${count}}`));
       for (const admin of admins)
         await this.#until('every node has the table', () => admin.execute('SELECT seq FROM chat.changes LIMIT 1'));
     } finally {

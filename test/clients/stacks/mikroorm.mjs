@@ -1,5 +1,5 @@
 import { EntitySchema, MikroORM } from '@mikro-orm/postgresql';
-import * as recipe from './db.js';
+import * as recipe from './mikroorm.js';
 
 const text = { type: 'text' };
 const properties = { id: { ...text, primary: true }, inbox: text, seq: { type: 'bigint' }, body: text };

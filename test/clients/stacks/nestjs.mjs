@@ -2,7 +2,7 @@ import { Module } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import { Propagation, TransactionHost } from '@nestjs-cls/transactional';
 import { DataSource } from 'typeorm';
-import { Messages, transactions } from './db.js';
+import { Messages, transactions } from './nestjs.js';
 
 const db = await new DataSource({ type: 'postgres', url: process.env.DATABASE_URL }).initialize();
 const database = moduleOf({ providers: [{ provide: DataSource, useValue: db }], exports: [DataSource] });

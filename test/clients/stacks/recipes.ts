@@ -1,11 +1,10 @@
-import { cpSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { blocksOf } from '../../harness/blocks.ts';
 import { type Command, run } from '../../harness/processes/run.ts';
 import { projectRoot } from '../../harness/project-root.ts';
-import { HERE, installNodePackages, WORK } from '../languages/language.ts';
+import { EXAMPLES, HERE, installNodePackages, WORK } from '../languages/language.ts';
 
-/** Each is a heading of docs/transactions.md. */
+/** Each has a file in examples/orms, and one in this folder that adds what the tests need. */
 export const STACKS = ['Drizzle', 'Knex', 'Sequelize', 'MikroORM', 'Prisma', 'NestJS', 'MongoDB'] as const;
 export type StackName = (typeof STACKS)[number];
 
@@ -20,6 +19,7 @@ const COMPILER_OPTIONS = {
   types: ['node'],
   strict: true,
   skipLibCheck: true,
+  rewriteRelativeImportExtensions: true,
   experimentalDecorators: true,
   emitDecoratorMetadata: true,
 };
@@ -30,7 +30,7 @@ export function fetchStacks(): Promise<void> {
   return installNodePackages(STACKS_FOLDER, join(SOURCES, 'package.json'), INSTALL_LIMIT_MS);
 }
 
-/** Copies the recipes out of the manual, checks their types and compiles them, once in each process. */
+/** Compiles a copy of examples/orms for each library, once in each process. */
 export function buildRecipes(): Promise<void> {
   return (building ??= build());
 }
@@ -42,21 +42,31 @@ export function commandOf(stack: StackName, program: 'driver' | 'server'): Comma
 
 async function build(): Promise<void> {
   rmSync(RECIPES, { recursive: true, force: true });
-  const sections = readFileSync(join(projectRoot, 'docs/transactions.md'), 'utf8').split(/^## /m);
-  const blocksUnder = (heading: string) => blocksOf(sections.find((section) => section.startsWith(`${heading}\n`))!);
   for (const stack of STACKS) {
-    cpSync(join(SOURCES, `${stack.toLowerCase()}.mjs`), join(RECIPES, stack, 'stack.mjs'));
-    for (const { text } of ['Setup', 'A late commit', stack].flatMap(blocksUnder))
-      writeFileSync(join(RECIPES, stack, /^\/\/ (\w+\.ts)\n/.exec(text)![1]!), text);
+    const [name, folder] = [stack.toLowerCase(), join(RECIPES, stack)];
+    const copy = (file: string) => cpSync(join(EXAMPLES, 'orms', file), join(folder, file));
+    for (const file of ['seq.ts', 'queries.ts', 'late-commit.ts', `${name}.ts`]) copy(file);
+    cpSync(join(SOURCES, `${name}.mjs`), join(folder, 'stack.mjs'));
+    if (stack !== 'MongoDB') continue;
+    copy('mongodb-queries.ts');
+    writeFileSync(join(folder, 'queries.ts'), "export * from './mongodb-queries.ts';");
   }
-  linkClient(RECIPES);
   await generatePrismaClient();
-  writeFileSync(join(RECIPES, 'tsconfig.json'), JSON.stringify({ compilerOptions: COMPILER_OPTIONS }));
-  await run([join(projectRoot, 'node_modules/.bin/tsc'), '--project', RECIPES]);
+  await compileExamples(RECIPES);
+}
+
+/**
+ * Checks the types of copied examples, and compiles them. `npm run check` cannot check these examples, because the
+ * project does not install the libraries that they import.
+ */
+export async function compileExamples(folder: string): Promise<void> {
+  linkClient(folder);
+  writeFileSync(join(folder, 'tsconfig.json'), JSON.stringify({ compilerOptions: COMPILER_OPTIONS }));
+  await run([join(projectRoot, 'node_modules/.bin/tsc'), '--project', folder]);
 }
 
 /** Makes `seqsvr/client` resolve to this build. A symbolic link to the project would put a cycle into `dist`. */
-export function linkClient(recipes: string): void {
+function linkClient(recipes: string): void {
   const folder = join(recipes, 'node_modules/seqsvr');
   mkdirSync(folder, { recursive: true });
   writeFileSync(

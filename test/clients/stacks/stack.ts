@@ -22,7 +22,7 @@ export interface Message {
 type Insert = (tx: unknown, row: Message & { readonly seq: bigint }) => unknown;
 type Transaction = <Result>(work: (tx: unknown) => Promise<Result>) => Promise<Result>;
 
-/** A recipe of the manual, and what the `.mjs` file of its library adds for the tests. */
+/** A recipe of examples/orms, and what the `.mjs` file of its library adds for the tests. */
 export interface Stack {
   readonly client: SeqClient;
   /** The recipe's helper. */
@@ -50,13 +50,13 @@ interface Express extends Record<'get' | 'post', (path: string, ...handlers: Han
 /** Loads a folder that buildRecipes() has made, and creates its table in the empty database at DATABASE_URL. */
 export async function loadStack(folder: string): Promise<Stack> {
   const { client } = await import(join(folder, 'seq.js'));
-  const { renumberIfLate } = await import(join(folder, 'late.js'));
+  const { renumberIfLate } = await import(join(folder, 'late-commit.js'));
   const { pool } = (await import(join(folder, 'queries.js'))) as { pool?: Pool };
   await pool?.query(SCHEMA);
   const read: Stack['read'] = async (inbox, { after, upTo }) => (await pool!.query(READ, [inbox, after, upTo])).rows;
   const express = (): Express => createRequire(`${folder}/`)('express')();
   const own = await import(join(folder, 'stack.mjs'));
-  // The manual's upserts have the id as their key. The other recipes also store group messages.
+  // The examples' upserts have the id as their key. The other recipes also store group messages.
   if ('save' in own) await pool?.query('CREATE UNIQUE INDEX ON messages (id)');
   return { client, renumberIfLate, read, pool, express, ...own };
 }
