@@ -26,12 +26,21 @@ const PAGES = [...MANUAL, ...BESIDE_CODE.flatMap((folder) => pagesIn(folder))];
 const GENERATED = new Set(['commands', 'config', 'errors', 'events'].map((name) => `docs/reference/${name}.md`));
 const WRITTEN = PAGES.filter((page) => !GENERATED.has(page));
 
-/** The pages that messages, help texts and unit files of a release name. */
-const RELEASED_PATHS = [
-  'OPERATIONS.md',
-  'SECURITY.md',
-  ...['client', 'history-format', 'migration', 'runbooks'].map((name) => `docs/${name}.md`),
+/** The programs, alerts, dashboards and configs that users get. */
+const SHIPPED = ['src', 'deploy', 'clients', 'examples', 'mark', ':!*.md'];
+/** `PAGE`, `PAGE#anchor` or `"Heading" in PAGE`. Other projects' pages are in a folder `doc`. */
+const ADDRESS = /(?:"([\w `]+)" in )?(?<![\w-]|doc\/)((?:docs\/[a-z/-]+|[A-Z]+|[a-z-]+)\.md)\b(#[\w-]+)?/g;
+/** The addresses that programs put together from a page and a heading. */
+const COMPOSED = [
+  {
+    page: 'docs/late-messages.md',
+    heading: /: '([a-z]+(?:-[a-z]+){3,})',/g,
+    paths: ['src/cli/seq/verdict.ts', 'src/client/delay-warnings.ts'],
+  },
+  { page: 'docs/operations/recovery.md', heading: /seeManual\('(.+?)'\)/g, paths: ['src/admin', 'src/cli'] },
 ];
+/** Releases before the previous one name this page too. */
+const OLDER_ADDRESSES = ['docs/client.md'];
 
 describe('documents', () => {
   for (const [page, least] of [
@@ -100,23 +109,28 @@ describe('documents', () => {
     expect(long).to.deep.equal([]);
   });
 
-  it('keeps every page that a release names', () => {
-    expect(MANUAL).to.include.members(RELEASED_PATHS);
+  it('has every page and heading that a program, alert or dashboard names', async function () {
+    if (!(await hasCommit('.', 'HEAD'))) skip(this, 'this is not a Git clone');
+    const named = addressesIn();
+    expect(named).to.include.members([
+      'docs/operations/sizing.md',
+      'docs/operations/recovery.md#lost-majority',
+      'docs/mark.md#a-mark-above-its-counter',
+      'docs/late-messages.md#the-service-is-down',
+    ]);
+    expect(missingAmong([...named, ...OLDER_ADDRESSES])).to.deep.equal([]);
   });
 
-  it('keeps the anchors whose links the previous release prints, and no other HTML anchor', async function () {
+  it('keeps every page and heading that the previous release names, and no other HTML anchor', async function () {
     this.timeout(60_000);
     const { version, commit } = PREVIOUS_RELEASE;
     if (!(await hasCommit('.', commit))) skip(this, `this clone lacks the history of ${version}`);
-    const printed = new Set(linksPrintedBy(commit));
-    expect(printed).to.include('docs/runbooks.md#seqsvrnoleader');
-
-    const working = PAGES.flatMap((page) => headingsOf(page).map((anchor) => `${page}#${anchor}`));
-    const broken = [...printed].filter((link) => !working.includes(link));
-    expect(broken, 'keep the anchor of a renamed heading with <a id="..."></a>').to.deep.equal([]);
+    const named = addressesIn(commit);
+    expect(named).to.include('docs/runbooks.md#seqsvrnoleader');
+    expect(missingAmong(named), 'keep the anchor of a renamed heading with <a id="..."></a>').to.deep.equal([]);
 
     const kept = PAGES.flatMap((page) => htmlAnchorsOf(page).map((anchor) => `${page}#${anchor}`));
-    const needless = kept.filter((link) => !printed.has(link));
+    const needless = kept.filter((link) => !named.includes(link));
     expect(needless, 'link to the heading instead').to.deep.equal([]);
   });
 
@@ -154,11 +168,26 @@ describe('documents', () => {
   });
 });
 
-/** The links to headings in a release's programs, alerts, dashboards and configs. */
-function linksPrintedBy(commit: string): string[] {
-  const link = '(docs/[a-z/-]+|[A-Z]+)[.]md#[a-z0-9_-]+';
-  const found = execFileSync('git', ['grep', '-IhoE', link, commit, '--', ':!*.md', ':!test'], { encoding: 'utf8' });
-  return found.trim().split('\n');
+/** The pages and headings that the shipped files name, in a commit or else in the working tree. */
+function addressesIn(...commit: string[]): string[] {
+  const grep = ['grep', '-IhE', String.raw`[.]md|seeManual|'[a-z]+(-[a-z]+){3}`, ...commit, '--'];
+  const find = (pattern: RegExp, paths: readonly string[]) => [
+    ...execFileSync('git', [...grep, ...paths], { encoding: 'utf8' }).matchAll(pattern),
+  ];
+  const whole = find(ADDRESS, SHIPPED).map(([, heading, page = '', anchor = '']) => {
+    // The mark's SQL leaves out the folder, to keep its messages short.
+    const path = /^(docs\/|[A-Z])/.test(page) ? page : `docs/${page}`;
+    return heading === undefined ? `${path}${anchor}` : `${path}#${anchorOf(heading)}`;
+  });
+  const parts = COMPOSED.flatMap(({ page, heading, paths }) =>
+    find(heading, paths).map(([, words = '']) => `${page}#${anchorOf(words)}`),
+  );
+  return [...new Set([...whole, ...parts])];
+}
+
+function missingAmong(addresses: readonly string[]): string[] {
+  const working = new Set(PAGES.flatMap((page) => [page, ...headingsOf(page).map((anchor) => `${page}#${anchor}`)]));
+  return addresses.filter((address) => !working.has(address));
 }
 
 function foldersIn(folder: string): string[] {
@@ -180,13 +209,15 @@ function textOf(page: string): string {
 
 /** What a link may say after its `#`: headings as GitHub spells them, and anchors. */
 function headingsOf(page: string): string[] {
-  const headings = [...textOf(page).matchAll(/^#+ (.+)$/gm)].map(([, words = '']) =>
-    words
-      .toLowerCase()
-      .replaceAll(/[^\w\- ]/g, '')
-      .replaceAll(' ', '-'),
-  );
+  const headings = [...textOf(page).matchAll(/^#+ (.+)$/gm)].map(([, words = '']) => anchorOf(words));
   return [...headings, ...htmlAnchorsOf(page)];
+}
+
+function anchorOf(heading: string): string {
+  return heading
+    .toLowerCase()
+    .replaceAll(/[^\w\- ]/g, '')
+    .replaceAll(' ', '-');
 }
 
 function htmlAnchorsOf(page: string): string[] {
