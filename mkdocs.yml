@@ -10,12 +10,18 @@ theme:
   font: false
   features: [navigation.tabs, navigation.footer, navigation.top, content.code.copy, search.highlight]
   palette:
-    - { media: '(prefers-color-scheme: light)', scheme: default }
-    - { media: '(prefers-color-scheme: dark)', scheme: slate }
+    # The theme remembers the palette of the first visit. This one keeps following the system.
+    - { media: '(prefers-color-scheme)', toggle: { icon: lucide/sun-moon, name: Switch to light mode } }
+    - media: '(prefers-color-scheme: light)'
+      scheme: default
+      toggle: { icon: lucide/sun, name: Switch to dark mode }
+    - media: '(prefers-color-scheme: dark)'
+      scheme: slate
+      toggle: { icon: lucide/moon, name: Follow the system }
 plugins:
   # The default also splits at an underscore, so that a search for OUT_OF_RANGE would find every page with "of".
   - search: { separator: '[\s\-,:!=\[\]()\\"`/]+|\.(?!\d)' }
-extra_javascript: [assets/mermaid.js]
+extra_javascript: [assets/mermaid.js, assets/tables.js]
 extra_css: [assets/style.css]
 markdown_extensions:
   - tables
@@ -120,7 +126,7 @@ nav:
           - docs/history-format.md
       - docs/reference/compatibility.md
       - CHANGELOG.md
-  - Internals:
+  - For contributors:
       - ARCHITECTURE.md
       - docs/internals/decisions.md
       - docs/internals/rules.md

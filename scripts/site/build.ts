@@ -12,6 +12,7 @@ import {
 } from 'node:fs';
 import { dirname, extname, join, posix, sep } from 'node:path';
 import { API_FOLDER, makeApiDocs } from '../api-docs.ts';
+import { addApiNamesToSearch } from './api-names.ts';
 import { brokenLinksIn } from './links.ts';
 import { adaptPage } from './markdown.ts';
 import { runNpm, runPython } from './tools.ts';
@@ -47,10 +48,13 @@ function buildSite(): void {
   copyApiReferences();
   cpSync(CONFIG, join(SOURCE, CONFIG));
   cpSync(join('scripts', 'site', 'style.css'), join(PAGES, 'assets', 'style.css'));
+  // Some web servers send an .mjs file with a type that browsers refuse.
+  cpSync(join('scripts', 'site', 'tables.mjs'), join(PAGES, 'assets', 'tables.js'));
   cpSync(fetchMermaid(), join(PAGES, 'assets', 'mermaid.js'));
   for (const [, page = ''] of readFileSync(CONFIG, 'utf8').matchAll(/ ((?!api\/)[\w/-]+\.md)$/gm)) copyPage(page);
   runPython(['-m', 'zensical', 'build', '--strict', '--config-file', join(SOURCE, CONFIG)]);
   renameSync(join(SOURCE, 'site'), SITE);
+  addApiNamesToSearch(SITE);
   const broken = brokenLinksIn(SITE);
   if (broken.length > 0) throw new Error(`the site has broken links:\n${broken.join('\n')}`);
   console.log(`the site is in ${SITE}; to read it, run: python3 -m http.server --bind 127.0.0.1 --directory ${SITE}`);

@@ -30,9 +30,20 @@ const SEARCHES = {
   backup: 'docs/operations/backups/',
   unread: 'docs/messenger/',
   OUT_OF_RANGE: 'docs/reference/errors/',
-  sync_many: 'clients/python/',
+};
+/** A name of each API reference, and the address to which the search must lead. */
+const API_SEARCHES = {
+  SyncRefused: 'api/classes/device.SyncRefused.html',
+  writeMany: 'api/classes/client.SeqClient.html#writemany',
+  CursorAheadError: 'api/python/seqsvr.html#CursorAheadError',
+  sync_many: 'api/python/seqsvr/asyncio.html#Feed.sync_many',
+  ErrCursorAhead: 'api/go/#variables',
+  CursorAheadException: 'api/java/seqsvr/Follower.CursorAheadException.html',
+  addEarly: 'api/java/seqsvr/Follower.html#addEarly(',
 };
 const API_NAMES = {
+  'api/modules/device.html': 'Copy',
+  'api/modules/seqsvr_mark.html': 'unprotect',
   'api/classes/client.SeqClient.html': 'writeMany',
   'api/python/seqsvr.html': 'write_many',
   'api/python/seqsvr/asyncio.html': 'sync_many',
@@ -70,7 +81,7 @@ describe('the site', function () {
   });
 
   for (const [device, width] of [
-    ['phone', 375],
+    ['phone', 390],
     ['desktop', 1_280],
   ] as const) {
     describe(`on a ${device}`, () => {
@@ -100,7 +111,7 @@ describe('the site', function () {
         await page.goto(root);
         const groups = (await page.locator('.md-tabs__link').allTextContents()).map((text) => text.trim());
         expect(groups.join(', ')).to.equal(
-          'Start, Concepts, Guides for applications, Operations, Reference, Internals',
+          'Start, Concepts, Guides for applications, Operations, Reference, For contributors',
         );
         expect(await page.evaluate('document.documentElement.scrollWidth')).to.be.at.most(width);
         await screenshot('start');
@@ -132,6 +143,45 @@ describe('the site', function () {
           await screenshot(words.replaceAll(' ', '-'));
           await first.click();
           await page.waitForURL(({ pathname }) => pathname === `${BASE}${wanted}`);
+        });
+
+      for (const [name, wanted] of Object.entries(API_SEARCHES))
+        it(`leads from a search for ${name} to its reference`, async () => {
+          const [path, anchor = ''] = wanted.split('#');
+          await page.goto(root);
+          await page.getByRole('button', { name: 'Search' }).click();
+          await page.getByPlaceholder('Search').fill(name);
+          const result = page.locator(`a[href*="${path}?h="]${anchor && `[href*="#${anchor}"]`}`).first();
+          await result.waitFor({ timeout: 10_000 });
+          await screenshot(name);
+          await result.click();
+          await page.waitForURL(({ pathname, hash }) => `${pathname}${hash}`.startsWith(`${BASE}${wanted}`));
+          expect(await page.locator(anchor === '' ? 'body' : ':target').count()).to.equal(1);
+        });
+
+      it("follows the system's light or dark mode, also after the first visit", async () => {
+        const shows = (scheme: string) =>
+          page.locator(`body[data-md-color-scheme="${scheme}"]`).waitFor({ timeout: 5_000 });
+        await page.emulateMedia({ colorScheme: 'light' });
+        await page.goto(root);
+        await shows('default');
+        await page.emulateMedia({ colorScheme: 'dark' });
+        await shows('slate');
+        await screenshot('dark');
+        await page.goto('about:blank');
+        await page.emulateMedia({ colorScheme: 'light' });
+        await page.goto(`${root}docs/concepts/`);
+        await shows('default');
+      });
+
+      for (const name of ['config', 'metrics', 'events'])
+        it(`shows every cell of the reference of ${name} within the screen`, async () => {
+          await page.goto(`${root}docs/reference/${name}/`);
+          const cells = page.locator('article td');
+          await cells.nth(40).scrollIntoViewIfNeeded();
+          await screenshot(name);
+          const edges = await cells.evaluateAll((all) => all.map((cell) => cell.getBoundingClientRect().right));
+          expect(Math.max(...edges)).to.be.at.most(width);
         });
 
       it('keeps each name in a table on one line', async () => {

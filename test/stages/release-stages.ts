@@ -159,7 +159,7 @@ export const RELEASE: readonly Stage[] = [
     serial: timed(files, { 'package/': 7, 'console/': 0.8, 'bench/': 0.1 }),
     waiting: waiting(files, { 'cli/': [2.8, 1] }),
   },
-  { name: 'site', serial: timed(files, { 'site/': 2 }) },
+  { name: 'site', serial: timed(files, { 'site/': 4 }) },
   {
     name: 'deploy',
     serial: timed(files, { 'deploy/backup': 0.1, 'deploy/procedures': 0.2, 'deploy/runbooks-live': 0.8 }),
