@@ -19,6 +19,12 @@ interface EventDoc {
   readonly fields: readonly PropertyKey[];
 }
 
+/** A paragraph of a command's help: plain text, or a title with one list item for each argument or example. */
+interface Paragraph {
+  readonly title: string;
+  readonly items: readonly string[];
+}
+
 /** A row in a table of config keys. */
 type Key = Readonly<Record<'key' | 'type' | 'range' | 'fallback' | 'description', string>>;
 
@@ -39,6 +45,9 @@ const PAGES = [
     return pages.map((page) => ({ page, source, text: () => statementsOf(source) }));
   }),
 ];
+
+/** The shared flags of which the reference of commands says once where they apply. */
+const IMPLIED_FLAG = /\(env SEQSVR_(?!CONFIG)|^- `--(yes|every|key)`/;
 
 /** Many keys are names, so the config reference states their rule once. */
 const NAME_RANGE = keysOf(CONFIG_SCHEMAS.store, '').find(({ key }) => key === 'name')?.range;
@@ -75,14 +84,14 @@ function statementsOf(source: string): string {
 function errorsPage(): string {
   return `# Errors
 
-Generated from \`src/base/errors.ts\` by \`node scripts/docs.ts\`. The same codes appear in the client \
-(\`SeqError.code\`), on the wire
-(in the trailer \`seqsvr-error-bin\`) and in the CLI.
+The Node client (\`SeqError.code\`), the command line and the gRPC trailer \`seqsvr-error-bin\` all use these codes.
+\`node scripts/docs.ts\` generates this page from \`src/base/errors.ts\`.
 
-An error is *definite* if the operation certainly did not happen. This page gives each code's default, but an individual
-error may differ, so read \`error.definite\` (or its opposite, \`error.maybeAllocated\`). \
-A gRPC status without the trailer
-is never definite. Retrying \`next\` is safe after any error: a lost reply causes a gap, never a repeat.
+An error is *definite* if the operation certainly did not happen, and *retryable* if the same call may succeed later.
+This page says whether each code is definite by default.
+An individual error may differ, so read \`error.definite\` (or its opposite, \`error.maybeAllocated\`).
+A gRPC status without the trailer is never definite.
+You can safely retry \`next\` after any error, because a lost reply leaves a gap but never repeats a number.
 
 ${Object.entries(ERRORS).map(errorSection).join('\n')}`;
 }
@@ -97,19 +106,15 @@ async function commandsPage(): Promise<string> {
   process.stdout.columns = 120;
   for (const name of Object.keys(process.env)) if (name.startsWith('SEQSVR_')) delete process.env[name];
   const shared = await sharedFlags();
+  const known = shared.flatMap(({ items }) => items);
   const sections = [];
-  for (const noun of Object.keys(NOUNS)) {
-    const subcommands = subcommandsOf(await loadNoun(noun));
-    const text = subcommands.length === 0 ? await commandText([noun], shared) : await groupText(noun, subcommands);
-    sections.push(`## ${noun}\n\n${text}`);
-    for (const subcommand of subcommands)
-      sections.push(`### ${noun} ${subcommand}\n\n${await commandText([noun, subcommand], shared)}`);
-  }
+  for (const noun of Object.keys(NOUNS)) sections.push(await nounSection(noun, known));
   return `# Commands
 
-Generated from each command's \`--help\` by \`node scripts/docs.ts\`. \`seqctl\` and \`seqsvr\` are the same program.
-Run a command with \`--help\` for examples.
-See also the [exit codes](#exit-codes-of-commands), and [contexts and the JSON output](#output-for-programs).
+\`seqctl\` and \`seqsvr\` are the same program. Run a command with \`--help\` to see examples.
+The [glossary](../glossary.md) explains the terms, and the end of this page describes the [exit \
+codes](#exit-codes-of-commands) and the [output for programs](#output-for-programs).
+\`node scripts/docs.ts\` generates this page from the help texts.
 
 ${Object.keys(NOUNS)
   .map((noun) => `[${noun}](#${noun})`)
@@ -117,97 +122,107 @@ ${Object.keys(NOUNS)
 
 ## Shared flags
 
-Each command below names the shared flags that it uses, and describes only those that differ.
-A flag takes a value unless it is \`[boolean]\`. A boolean is off unless its description says otherwise.
-In the lists of shared flags, \`--key\` is the one under "Counters".
-Every command accepts the connection and general flags, \`--output\` and \`--yes\`, so a script can pass the same ones \
-to all.
-A command that does not connect warns that it ignores the connection flags.
+Every command accepts the connection flags, the general flags, \`--output\` and \`--yes\`, so a script can pass the \
+same ones to all commands.
+A command that does not connect to a cluster warns that it ignores the connection flags.
 \`--yes\` does not confirm \`snapshot restore\` or \`store recover\`, which need \`--confirm\`.
 
-\`\`\`text
-${shared.join('\n\n')}
-\`\`\`
+The other flags here apply to the commands that list them after "Also". A command that accepts \`--watch\` also \
+accepts \`--every\`.
+A flag takes a value unless it is marked as boolean. A boolean flag is off by default, unless its description says \
+otherwise.
+
+${shared.map(({ title, items }) => `${title}\n\n${items.join('\n')}`).join('\n\n')}
 
 ${sections.join('\n\n')}
 
 ${outputSection()}`;
 }
 
-/** Returns the paragraphs of help for the flags that many commands have in common. */
-async function sharedFlags(): Promise<string[]> {
-  const common = (await helpOf(['cluster', 'status'])).filter((part) => /^(Connection|Output|General):/.test(part));
+/** Returns the flags that many commands have in common. */
+async function sharedFlags(): Promise<Paragraph[]> {
+  const pick = async (title: string, path: string, flags: string[]) => {
+    const items = (await helpOf(path.split(' '))).flatMap((part) => part.items);
+    return { title, items: items.filter((item) => flags.includes(nameOf(item))) };
+  };
   return [
-    ...common,
-    await paragraphOf('Changes:', ['alloc', 'remove'], ['--dry-run', '--yes', '--reason']),
-    await paragraphOf('Waiting:', ['section', 'move'], ['--wait']),
-    await paragraphOf('Long timeout:', ['host', 'add'], ['--timeout']),
-    await paragraphOf('Counters:', ['seq', 'next'], ['--key', '--floor', '--tls-key']),
+    ...(await helpOf(['cluster', 'status'])).filter(({ title }) => /^(Connection|Output|General):/.test(title)),
+    await pick('Changes:', 'member remove', ['--dry-run', '--yes', '--wait']),
+    await pick('Changes to the placement:', 'alloc remove', ['--reason']),
+    await pick('In `seq` and `route explain`:', 'seq next', ['--key', '--tls-key']),
+    await pick('In `host`, `member`, `leader`, `section` and `alloc`:', 'host add', ['--timeout']),
+    await pick('In `bench`, `check perf`, `check guarantees`, `import` and `snapshot schedule`:', 'bench', [
+      '--timeout',
+    ]),
   ];
 }
 
-/** Collects some flags of a command's help under a title. */
-async function paragraphOf(title: string, path: string[], flags: string[]): Promise<string> {
-  const entries = (await helpOf(path)).flatMap(entriesOf);
-  return [title, ...entries.filter((entry) => flags.includes(flagOf(entry)))].join('\n');
+/** Renders a command, or a group of commands. An argument that several in a group describe alike is printed once. */
+async function nounSection(noun: string, known: readonly string[]): Promise<string> {
+  const own = await helpOf([noun]);
+  const helps = new Map<string, Paragraph[]>();
+  for (const name of subcommandsOf(await loadNoun(noun))) helps.set(name, await helpOf([noun, name]));
+  if (helps.size === 0) return `## ${noun}\n\n${commandText(own, known)}`;
+  const items = [...helps.values()].flatMap(argumentsOf).filter((item) => !known.includes(item));
+  const common = [...new Set(items.filter((item, at) => items.indexOf(item) < at))];
+  return [
+    `## ${noun}\n\n${own[1]?.title}.`,
+    ...(common.length === 0 ? [] : [`Several of these commands take:\n\n${common.join('\n')}`]),
+    ...[...helps].map(([name, help]) => `### ${noun} ${name}\n\n${commandText(help, [...known, ...common])}`),
+  ].join('\n\n');
 }
 
-/** A group's help repeats that of its subcommands, so the page only links to them. */
-async function groupText(noun: string, subcommands: readonly string[]): Promise<string> {
-  const [, description] = await helpOf([noun]);
-  const links = subcommands.map((subcommand) => `[${subcommand}](#${noun}-${subcommand})`);
-  return `${description}:\n${links.join(',\n')}.`;
+/** Renders a command's help. A flag among `known` is only named, or left out if the page says where it applies. */
+function commandText([usage, summary, ...parts]: Paragraph[], known: readonly string[]): string {
+  const items = argumentsOf(parts);
+  const flags = items.filter((item) => known.includes(item) && !IMPLIED_FLAG.test(item)).map(nameOf);
+  const also = flags.filter((flag) => flag.startsWith('-')).map((flag) => `\`${flag}\``);
+  // The manual's procedures have their own examples, but some commands state their exit codes only here.
+  const examples = parts.find(({ title }) => title === 'Examples:')?.items ?? [];
+  return [
+    /[<[]/.test(usage?.title ?? '') ? `\`${usage?.title.replaceAll('\\', '')}\`` : '',
+    `${summary?.title}.`,
+    items.filter((item) => !known.includes(item)).join('\n'),
+    also.length === 0 ? '' : `Also: ${also.join(', ')}.`,
+    ...parts.filter((part) => part.items.length === 0 && !part.title.startsWith('See also:')).map(({ title }) => title),
+    ...examples.filter((item) => /\bexit/i.test(item)).map((item) => `${item.replace('- ', 'Example: ')}.`),
+  ]
+    .filter((block) => block !== '')
+    .join('\n\n');
 }
 
-/** Renders a command's help. A flag that reads exactly as in the paragraphs `shared` is only named. */
-async function commandText(path: string[], shared: string[]): Promise<string> {
-  const known = new Set(shared.flatMap(entriesOf).map(withoutSpaces));
-  const isShared = (entry: string) => known.has(withoutSpaces(entry));
-  const [, longTimeout = ''] = entriesOf(shared.find((part) => part.startsWith('Long timeout:')) ?? '').map(
-    withoutSpaces,
-  );
-  const parts = [];
-  const names = [];
-  for (const part of await helpOf(path)) {
-    if (/^(General|See also):/.test(part)) continue;
-    // The manual's procedures have their own examples, but some commands state their exit codes only here.
-    if (part.startsWith('Examples:') && !/\bexit/i.test(part)) continue;
-    const [title, ...entries] = entriesOf(part);
-    const own = entries.filter((entry) => !isShared(entry));
-    if (own.length > 0 || entries.length === 0) parts.push([title, ...own].join('\n'));
-    names.push(...(title === 'Connection:' ? ['connection'] : entries.filter(isShared).map(flagOf)));
-    if (entries.map(withoutSpaces).includes(longTimeout)) names.push('long timeout');
-    if (entries.filter(isShared).map(flagOf).includes('--tls-key')) names.push('--tls-key');
-  }
-  if (names.length > 0) parts.push(`Shared flags: ${names.join(', ')}`);
-  return `\`\`\`text\n${parts.join('\n\n')}\n\`\`\``;
+function argumentsOf(help: readonly Paragraph[]): string[] {
+  return help.flatMap(({ title, items }) => (/^(Examples|General):/.test(title) ? [] : items));
 }
 
-/** Splits a paragraph of help before each flag. The continuation lines of a flag are indented further. */
-function entriesOf(part: string): string[] {
-  return part.split(/\n(?= {2,6}-)/);
+/** Returns the name of an argument, without its short form. */
+function nameOf(item: string): string {
+  return /^- `(?:-\w, )?([\w-]+)/.exec(item)?.[1] ?? '';
 }
 
-function flagOf(entry: string): string {
-  return /^ +(?:-\w, )?(--[\w-]+)/.exec(entry)?.[1] ?? '';
-}
-
-/** The same flag wraps differently in each command. */
-function withoutSpaces(text: string): string {
-  return text.replaceAll(/\s/g, '');
-}
-
-/** Returns the paragraphs of a command's help. */
-async function helpOf(path: string[]): Promise<string[]> {
+/** Returns the paragraphs of a command's help, as Markdown. */
+async function helpOf(path: string[]): Promise<Paragraph[]> {
   let help = '';
   const output = { out: (text: string) => (help += text), talk: console.error };
   if ((await runProgram([...path, '--help'], { name: 'seqctl', output })) !== 0)
     throw new Error(`${path.join(' ')} --help failed`);
-  // The page says once what these tags repeat for most flags.
-  return help
-    .replaceAll(/\s+\[(string|default: false)\]/g, '')
+  const prose = (text: string) => text.replaceAll(/\s+/g, ' ').replaceAll(/[*<[]/g, String.raw`\$&`);
+  const parts = help
+    // The page says once what these tags repeat for most flags.
+    .replaceAll(/\s*\[(string|array|default: (false|""|\[\]))\]/g, '')
+    .replaceAll(/\[(boolean|required|(?:env|default:|choices:)\s[^\]]+)\]/g, '($1)')
+    .replaceAll(/\)\s+\((?=boolean\)|required\)|default:|choices:)/g, '; ')
     .trimEnd()
     .split('\n\n');
+  return parts.map((part) => {
+    // The continuation lines of an entry are indented further.
+    const [title = '', ...entries] = part.split(/\n(?= {2,6}-| {2}\S)/);
+    const items = entries.map((entry) => {
+      const [name, ...description] = entry.trim().split(/ {2,}/);
+      return `- \`${name}\`: ${prose(description.join(' '))}`;
+    });
+    return { title: prose(title), items };
+  });
 }
 
 function outputSection(): string {
@@ -230,52 +245,39 @@ function outputSection(): string {
 
 ## Output for programs
 
-- **Data goes to stdout, messages to stderr.** \`-o table\` (the default) and \`-o wide\` are for people and may change.
-  \`-o json\` and \`-o yaml\` print one object with \`apiVersion: seqsvr/v1\`, a \`kind\` and the fields below. \
-Within an
-  \`apiVersion\`, fields may be added but are never removed or redefined. If no answer comes (exit code 3), \
-the object may be an \`Outage\`.
-- **64-bit values** are decimal strings, because JSON numbers lose precision above 2^53. JSON numbers are used only for
-  much smaller values: durations in ms, counts of objects in memory, snapshot sizes (at most 512 MiB) and estimated \
-rates.
-- **\`-o id\`** prints only the names in a list, one per line: \`seqctl member list -o id\`. \
-A command that prints no list
-  rejects it before doing anything.
-- **\`--quiet\`** prints only the result and errors. \`--verbose\` logs each call and its node to stderr. \
-An error names the
-  last node called and the request id, which also appears in that node's audit trail (\`request\`).
-- **Health** is \`healthy\`, \`degraded\` (serving despite a fault), \`unavailable\` (not serving) or \`unknown\` (no \
-response, or
-  permission denied).
-- **Irreversible commands** state their consequence and ask you to type a name to confirm. Without a terminal they exit
-  with 5 unless you pass \`--yes\`. \`--dry-run\` shows what a change would do.
-- **Precedence of settings**: a flag, then an environment variable (\`SEQSVR_ENDPOINTS\`, \`SEQSVR_TIMEOUT\`, \
-\`SEQSVR_OUTPUT\`,
-  \`SEQSVR_CA\`, \`SEQSVR_CERT\`, \`SEQSVR_KEY\`, \`SEQSVR_TOKEN_FILE\`), then the current context, then the default.
-  \`seqctl config view\` shows the source of each value.
-  A command says so if a variable overrides a named context. One that changes something then exits with 5, unless
-  the variable leads to the cluster that answers at the context's endpoints, or that lists them if they are silent.
-- **Contexts** are stored in \`$XDG_CONFIG_HOME/seqsvr/config.yaml\` (under \`~/.config\` if that variable is unset). \
-Create one
-  with \`seqctl config set-context prod --endpoints 10.0.0.1:7071,10.0.0.2:7071\`. \
-Select it with \`config use-context prod\`,
-  or with \`--context prod\` for one command. A context also stores the paths given with \`--ca\`, \`--cert\`, \
-\`--key\` and
-  \`--token-file\`; \`--ca ''\` overrides it and uses plaintext.
-- **Completion**: \`seqctl completion bash\` or \`zsh\` prints a script for the shell. Names of members, AllocSvrs, \
-sets and
-  contexts are looked up when you press Tab, with a limit of 0.8 s.
-- **\`--timeout\`** covers the whole command, including streams and \`--watch\`. For \`bench\`, \`check perf\`, \
-\`import\` and
-  \`snapshot schedule\` it applies to each call instead.
-- **\`--watch\`** (\`-w\`) refreshes at the interval \`--every\` (default 2s). \
-It prints consecutive JSON objects or YAML documents
-  separated by \`---\`, or redraws the terminal.
+Commands print data to stdout and messages to stderr. \`-o table\` (the default) and \`-o wide\` are for people and \
+may change.
+\`-o json\` and \`-o yaml\` print one object with \`apiVersion: seqsvr/v1\`, a \`kind\` and the fields below.
+Within an \`apiVersion\`, fields may be added but are never removed or redefined.
+If no node answers (exit code 3), the object may have the kind \`Outage\`.
+With \`--watch\`, a command prints consecutive JSON objects, or YAML documents separated by \`---\`.
+\`-o id\` prints only the names in a list, one per line. A command that prints no list rejects \`-o id\` before doing \
+anything.
 
-In the shapes below, the scalar types are \`text\`, \`number\` (exact in a double), \`boolean\`, \
-\`uint64\` (a decimal string) and
-\`time\` (ISO 8601, UTC). A \`?\` marks an optional field.
-A name such as \`MemberList.members[]\` stands for that earlier shape.
+A health value is \`healthy\`, \`degraded\` (serving despite a fault), \`unavailable\` (not serving) or \`unknown\` \
+(no response, or permission denied).
+An error names the last node called and the request id, which also appears as \`request\` in that node's audit trail.
+
+An irreversible command states its consequence and asks you to type a name. Without a terminal, it exits with 5 \
+unless you pass \`--yes\`.
+
+### Contexts
+
+A context is a named set of connection settings, saved in \`$XDG_CONFIG_HOME/seqsvr/config.yaml\` (under \
+\`~/.config\` if that variable is unset).
+Create one with \`seqctl config set-context prod --endpoints 10.0.0.1:7071,10.0.0.2:7071\`.
+Select it with \`seqctl config use-context prod\`, or with \`--context prod\` for one command.
+
+A flag takes precedence over an environment variable, and a variable over the context. \`seqctl config view\` shows \
+the source of each value.
+If \`SEQSVR_ENDPOINTS\` overrides a context that you have named, a command that changes something first checks that \
+both lead to the same cluster. Otherwise it exits with 5.
+
+### JSON objects
+
+The scalar types are \`text\`, \`number\` (exact in a double), \`boolean\`, \`uint64\` and \`time\` (ISO 8601, UTC).
+A \`uint64\` is a decimal string, because JSON numbers lose precision above 2^53. A \`?\` marks an optional field.
+A type such as \`MemberList.members[]\` refers to that part of an earlier object.
 
 \`\`\`text
 ${kinds.join('\n\n')}
@@ -305,16 +307,16 @@ function shapeText(
 function eventsPage(): string {
   return `# Events of the log
 
-Generated from \`src/daemon/log-lines.ts\` by \`node scripts/docs.ts\`.
-
-A node writes one JSON line to stderr for each change of state; it does not log ordinary calls. \
-Every line has \`level\`,
-\`time\` (UTC), \`node\`, \`component\`, \`event\`, \`msg\` and the fields below. 64-bit values are strings. \
-Raft terms and log
-indexes are limited to 2^47 and are numbers. An \`error\` has \`name\`, \`code\`, \`message\` and its causes; \
-a bug also has a stack
-trace. Events that could repeat several times a second are throttled, with a count of the suppressed repeats.
+A node writes one JSON line to stderr for each change of state. It does not log ordinary calls.
 \`seqsvr start --log-level debug\` also shows the routine events of a healthy node.
+The [glossary](../glossary.md) explains the terms. \`node scripts/docs.ts\` generates this page from \
+\`src/daemon/log-lines.ts\`.
+
+Every line has \`level\`, \`time\` (UTC), \`node\`, \`component\`, \`event\`, \`msg\` and the fields below.
+64-bit values are strings, but Raft terms and log indexes are numbers, because they stay below 2^47.
+An \`error\` has \`name\`, \`code\`, \`message\` and its causes. If the error is a bug, it also has a stack trace.
+Events that could repeat several times a second are throttled, and \`leftOutCount\` says how many lines were \
+suppressed.
 
 ## A StoreSvr: component \`store\`
 
@@ -362,11 +364,13 @@ function eventTable(docs: Readonly<Record<string, EventDoc>>, levels: Readonly<R
 function configPage(): string {
   return `# Configuration files
 
-Generated from the schemas in \`src/config/schema.ts\` by \`node scripts/docs.ts\`. Each process has one YAML file:
-\`seqsvr start --config FILE\`. Start from the annotated examples [store.yaml](../../deploy/config/store.yaml) and
+Each process reads one YAML file: \`seqsvr start --config FILE\`.
+Start from the annotated examples [store.yaml](../../deploy/config/store.yaml) and \
 [alloc.yaml](../../deploy/config/alloc.yaml).
+The [glossary](../glossary.md) explains the terms. \`node scripts/docs.ts\` generates this page from \
+\`src/config/schema.ts\`.
 
-- Unknown keys are rejected, so a typo cannot go unnoticed. So are values out of range and inconsistent combinations.
+- A node rejects unknown keys, values out of range and inconsistent combinations.
 - A name has ${NAME_RANGE}.
 - Durations need a unit: \`500ms\`, \`2s\`, \`5m\`, \`1h\`.
 - Addresses are \`host:port\`. Put an IPv6 host in brackets and quote the whole address: \`'[::1]:7071'\`.
@@ -380,9 +384,10 @@ Some values parse but are probably mistakes: \`dataDir: ~/x\`, \`raiseBy: 10.000
 \`seqsvr config check\` warns about them, and \`--strict\` makes it fail. \
 A node uses them as written and logs \`settingDoubted\`.
 
-The check and a StoreSvr with a new \`dataDir\` reject an address that cannot work: \
-one with a variable or an impossible host, or an initial member's
-address on which it does not listen. If that address is forwarded, say so with \`advertise\`.
+\`seqsvr config check\` and a store that starts for the first time also reject an address that cannot work, such as \
+one that contains a variable.
+They reject a store's own address under \`members\` if the store does not listen on it. If that address is forwarded \
+to the store, put it in \`advertise\`.
 
 ## A StoreSvr: \`role: store\`
 
@@ -394,8 +399,9 @@ ${allocKeys()}
 
 ## A gateway: \`role: gateway\`
 
-It also takes \`insecure\`, \`tls\`, the other ports, and the first three keys of \`limits\`, as an AllocSvr does. \
-See [gateways](../gateway.md).
+A [gateway](../gateway.md) also takes these keys of an AllocSvr: \`adminListen\`, \`httpListen\`, \`redisListen\`, \
+\`redisIgnoreExpire\`, \`insecure\`, \`tls\`, \`limits.operationsPerSecond\`, \`limits.numbersPerSecond\` and \
+\`limits.burst\`.
 
 ${keyTable(
   CONFIG_SCHEMAS.gateway.pick({
@@ -417,7 +423,7 @@ function allocKeys(): string {
   const keys = keysOf(CONFIG_SCHEMAS.alloc, '');
   const names = keys.filter(isShared).map(({ key }) => `\`${key}\``);
   const own = keys.filter((row) => !isShared(row));
-  return `It also takes these keys of a store: ${names.join(', ')}.\n\n${tableOf(own)}`;
+  return `An AllocSvr also takes these keys of a store: ${names.join(', ')}.\n\n${tableOf(own)}`;
 }
 
 function keyTable(schema: z.ZodObject): string {

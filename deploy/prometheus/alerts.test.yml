@@ -17,7 +17,7 @@ tests:
           - exp_labels: { severity: warning, job: seqsvr-alloc }
             exp_annotations:
               summary: Prometheus has no target seqsvr-alloc
-              description: No alert of this file can fire for what is not scraped.
+              description: The other alerts cannot fire for nodes that Prometheus does not scrape.
               runbook_url: docs/runbooks.md#seqsvrnotscraped
 
   # All three stores lose their leader after 5 minutes; one alone is not enough for this alert.
@@ -37,7 +37,7 @@ tests:
           - exp_labels: { severity: critical, set: s }
             exp_annotations:
               summary: No store of set 's' knows a leader
-              description: Leases cannot be renewed and max_seq cannot be raised. Numbers stop when leases end.
+              description: The AllocSvrs cannot renew their leases, and stop serving when those expire.
               runbook_url: docs/runbooks.md#seqsvrnoleader
 
   # One store of three goes after 2 minutes, a second one after 10.
@@ -58,8 +58,8 @@ tests:
             exp_annotations:
               summary: Only 1 stores of set 's' can be reached, fewer than a majority
               description: >-
-                No leader without a majority. If 'seqctl cluster status' says healthy, check the certificate and network
-                of Prometheus.
+                The stores need a majority to elect a leader. If 'seqctl cluster status' says healthy, check the
+                certificate and network of Prometheus.
               runbook_url: docs/runbooks.md#seqsvrinsufficientstores
 
   # One store goes after 5 minutes.
@@ -77,7 +77,7 @@ tests:
           - exp_labels: { severity: warning, set: s, instance: store-2, job: seqsvr-store }
             exp_annotations:
               summary: StoreSvr store-2 cannot be scraped
-              description: A set of three stores goes on with two, and stops with one.
+              description: A set of three stores keeps serving with two, but stops if another one fails.
               runbook_url: docs/runbooks.md#seqsvrstoredown
 
   # One store knows no leader and the others do.
@@ -111,7 +111,7 @@ tests:
           - exp_labels: { severity: warning, set: s }
             exp_annotations:
               summary: The leader of set 's' changed 7 times in 15 minutes
-              description: Each change holds raises up for about one election.
+              description: During each election, the AllocSvrs cannot raise ceilings, so calls may wait.
               runbook_url: docs/runbooks.md#seqsvrleaderchurn
 
   # A store stops to apply; the others commit 3,000 entries a minute.
@@ -132,8 +132,8 @@ tests:
             exp_annotations:
               summary: StoreSvr store-2 is 30k entries behind
               description: >-
-                More than stays in the log (keepLogEntries), so it needs a snapshot, and does not help when another
-                store is lost.
+                The log keeps fewer entries (keepLogEntries), so this store needs a snapshot. Until it has caught up, it
+                cannot stand in for a store that fails.
               runbook_url: docs/runbooks.md#seqsvrstoretrails
 
   # A peer with another data directory keeps knocking.
@@ -149,7 +149,8 @@ tests:
           - exp_labels: { severity: warning, set: s, instance: store-1, reason: wrongUuid }
             exp_annotations:
               summary: StoreSvr store-1 refuses a peer (wrongUuid)
-              description: A store of another cluster, with another data directory, or something that is not a store.
+              description: >-
+                The peer belongs to another cluster, has another data directory than before, or is not a store.
               runbook_url: docs/runbooks.md#seqsvrpeersrefused
 
   # From the 10th minute on every write takes between 0.1 and 0.2 s.
@@ -175,8 +176,8 @@ tests:
             exp_annotations:
               summary: Synced writes of store-1 take 203.8ms (p99)
               description: >-
-                Each raise waits for one on a majority of the stores. At the length of an election the leader hands
-                over.
+                Raising a ceiling needs such a write on a majority of the stores. If its writes take longer than the
+                election timeout, a leader transfers its leadership.
               runbook_url: docs/runbooks.md#seqsvrfsyncslow
 
   # From the 10th minute on every write takes between 0.8 and 1.6 s.
@@ -201,7 +202,7 @@ tests:
           - exp_labels: { severity: critical, set: s, instance: store-1 }
             exp_annotations:
               summary: Synced writes of store-1 take 1.63s (p99), as long as an election
-              description: Raises and elections are slow. Beyond 1 s for each fsync, calls may fail.
+              description: Elections and raising ceilings are slow. If an fsync takes over 1 s, calls may fail.
               runbook_url: docs/runbooks.md#seqsvrfsyncslow
 
   # The only AllocSvr stops to serve.
@@ -285,7 +286,7 @@ tests:
           - exp_labels: { severity: warning, set: s, instance: alloc-2, job: seqsvr-alloc }
             exp_annotations:
               summary: AllocSvr alloc-2 cannot be scraped
-              description: Others serve its sections, each with more to do.
+              description: If it is down, the other AllocSvrs serve its sections and carry more load.
               runbook_url: docs/runbooks.md#seqsvrallocdown
 
   # The table changes with every scrape from the 20th minute on.
@@ -319,7 +320,7 @@ tests:
           - exp_labels: { severity: info, set: s, instance: alloc-1 }
             exp_annotations:
               summary: Sections came to alloc-1 without their counters
-              description: Their uids jumped to the former owner's highest number. Numbers stay unique and growing.
+              description: Each counter jumped to its section's highest number. Numbers are still unique and growing.
               runbook_url: docs/runbooks.md#seqsvrcountersjumped
 
   # One of two nodes is upgraded.
@@ -374,7 +375,8 @@ tests:
             exp_annotations:
               summary: A client at alloc-1 got a number that breaks the promised order
               description: >-
-                A number twice, or one that is not above an earlier one. Applications may have stored wrong orders.
+                The client got a number twice, or one that is not above an earlier one. Applications may have stored
+                records in the wrong order.
               runbook_url: docs/runbooks.md#seqsvrmonotonicityviolation
 
   # Renewals leave 2.5 s of the lease, later 1 s at most.
@@ -390,7 +392,7 @@ tests:
           - exp_labels: { severity: warning, set: s, instance: alloc-1, job: seqsvr-alloc }
             exp_annotations:
               summary: The lease of alloc-1 was never above half of what it usually is for 2 minutes
-              description: Renewals are late. When the lease ends it stops serving.
+              description: Renewals of the lease are late. The AllocSvr stops serving if the lease expires.
               runbook_url: docs/runbooks.md#seqsvrleasenearend
 
   # It loses its lease once.
@@ -406,7 +408,7 @@ tests:
           - exp_labels: { severity: warning, set: s, instance: alloc-1, job: seqsvr-alloc }
             exp_annotations:
               summary: AllocSvr alloc-1 lost its lease
-              description: It handed nothing out until it had another one. Calls waited or failed.
+              description: The AllocSvr allocated no numbers until it had a new lease. Calls waited or failed.
               runbook_url: docs/runbooks.md#seqsvrleaselost
 
   # From the 10th minute on one renewal of four fails.
@@ -443,8 +445,8 @@ tests:
             exp_annotations:
               summary: A clock of alloc-1 jumped 49 times in an hour
               description: >-
-                Leases depend on clock rates. Each jump costs one renewal; a clock that keeps jumping is not to be
-                trusted.
+                After each step of its clock, an AllocSvr pauses until it has renewed its lease. Repair the clock,
+                because leases depend on it.
               runbook_url: docs/runbooks.md#seqsvrclockjumps
 
   # Another program has a high lag too, which is none of ours.
@@ -462,7 +464,9 @@ tests:
           - exp_labels: { severity: warning, set: s, instance: alloc-1, job: seqsvr-alloc }
             exp_annotations:
               summary: The event loop of alloc-1 is 250ms late (p99)
-              description: At the length of the lease margin an AllocSvr asks for a fresh lease before it goes on.
+              description: >-
+                Calls and lease renewals wait for the event loop. An AllocSvr stops serving if the delay outlasts its
+                lease.
               runbook_url: docs/runbooks.md#seqsvreventlooplag
 
   # From the 10th minute on one call of a hundred waits.
@@ -480,7 +484,9 @@ tests:
           - exp_labels: { severity: warning, set: s, instance: alloc-1 }
             exp_annotations:
               summary: '1% of the calls of alloc-1 wait for a raise of max_seq'
-              description: The early sign of trouble. Windows end before the next raise is committed.
+              description: >-
+                Counters reach their ceiling (max_seq) before the stores have committed a higher one. This is an early
+                sign of slow stores.
               runbook_url: docs/runbooks.md#seqsvradvanceblocking
 
   # From the 10th minute on every raise takes between 0.4 and 0.8 s.
@@ -506,7 +512,7 @@ tests:
           - exp_labels: { severity: warning, set: s, instance: alloc-1 }
             exp_annotations:
               summary: Raises of alloc-1 take 815.1ms (p99)
-              description: A raise is one round to the leading store and one synced write on a majority.
+              description: Raising a ceiling takes one call to the leading store and one fsync on a majority of stores.
               runbook_url: docs/runbooks.md#seqsvradvanceslow
 
   # One STRICT call of ten fails.
@@ -524,7 +530,7 @@ tests:
           - exp_labels: { severity: warning, set: s, instance: alloc-1 }
             exp_annotations:
               summary: More than 1 % of the STRICT calls of alloc-1 fail
-              description: Their rounds with the stores are not answered.
+              description: The stores do not answer the AllocSvr's requests to confirm that it owns the counters.
               runbook_url: docs/runbooks.md#seqsvrstrictfails
 
   # Connections beyond the limit, from the 10th minute on.
@@ -588,7 +594,7 @@ tests:
           - exp_labels: { severity: warning, set: s, instance: store-1, job: seqsvr-store }
             exp_annotations:
               summary: The leader of set 's' does not hear 1 of the stores
-              description: They do not count for the majority, whatever their own scrapes say.
+              description: Those stores do not count for the majority, even if Prometheus can scrape them.
               runbook_url: docs/runbooks.md#seqsvrmembersilent
 
   # A store finds damage after 5 minutes.
@@ -623,8 +629,8 @@ tests:
             exp_annotations:
               summary: Replicas of store-1 held different states after the same entry
               description: >-
-                Faulty memory, a faulty disk or a bug. Keep all data; 'seqctl endpoint hash' finds the store that
-                differs.
+                The cause is faulty memory, a faulty disk or a bug. Keep all data; 'seqctl endpoint hash' finds the
+                store that differs.
               runbook_url: docs/runbooks.md#seqsvrstatediffers
 
   # A store finds its files missing at every check.
@@ -691,7 +697,7 @@ tests:
           - exp_labels: { severity: warning, set: s, instance: alloc-1, kind: TOKENS }
             exp_annotations:
               summary: alloc-1 cannot use a file (TOKENS)
-              description: It keeps its former certificate or tokens, and would not come back from a restart.
+              description: The node keeps its former certificate or tokens, but would fail to start after a restart.
               runbook_url: docs/runbooks.md#seqsvrfilerefused
       - { alertname: SeqsvrFileRefused, eval_time: 45m, exp_alerts: [] }
 
@@ -708,7 +714,7 @@ tests:
           - exp_labels: { severity: warning, set: s, instance: store-1, job: seqsvr-store }
             exp_annotations:
               summary: A write of store-1 took longer than an election
-              description: If it was the leader and other stores are faster, it has handed over.
+              description: If this store was the leader and others are faster, it has transferred its leadership.
               runbook_url: docs/runbooks.md#seqsvrfsyncslow
 
   # A disk of 8 GiB fills, by 128 MiB a minute. One of unknown size says nothing.
@@ -840,7 +846,7 @@ tests:
           - exp_labels: { severity: warning, set: s, instance: alloc-1 }
             exp_annotations:
               summary: More than 5 % of the HTTP requests of alloc-1 fail
-              description: Their calls to the owners of the uids are not answered in time.
+              description: The node forwards each request to the counter's owner, which does not answer in time.
               runbook_url: docs/runbooks.md#seqsvrhttpfails
 
   # From the 10th minute on, one channel waits at gateway-1, and alloc-1 is full. gateway-2 refuses one burst.
@@ -862,12 +868,12 @@ tests:
           - exp_labels: { severity: warning, set: s, instance: gateway-1 }
             exp_annotations:
               summary: gateway-1 has no room for further followers
-              description: Their devices receive nothing until there is room.
+              description: The node refuses further watches and subscriptions, so their devices receive nothing.
               runbook_url: docs/runbooks.md#seqsvrfollowerswait
           - exp_labels: { severity: warning, set: s, instance: alloc-1 }
             exp_annotations:
               summary: alloc-1 has no room for further followers
-              description: Their devices receive nothing until there is room.
+              description: The node refuses further watches and subscriptions, so their devices receive nothing.
               runbook_url: docs/runbooks.md#seqsvrfollowerswait
 
   # The last one was taken after a minute, from a store that restarts after an hour; the other one never sent any.
@@ -930,8 +936,8 @@ tests:
             exp_annotations:
               summary: Heartbeats of store-1 to store-2 are answered after 203.8ms (p99)
               description: >-
-                Raises and lease renewals wait for a majority. At the length of an election the member deposes its
-                leader.
+                Raising a ceiling and renewing a lease both wait for a majority of the stores. If the delay reaches the
+                election timeout, the member may start an election.
               runbook_url: docs/runbooks.md#seqsvrpeerfar
 
   # A change of leader at the 5th minute costs three proposals; from the 30th on two of a hundred fail.
@@ -949,7 +955,7 @@ tests:
           - exp_labels: { severity: warning, set: s }
             exp_annotations:
               summary: More than 1 % of the proposals of set 's' fail
-              description: Raises, registrations and decisions are tried again, and come late.
+              description: Writes to the Raft log are retried, which delays raising ceilings and assigning sections.
               runbook_url: docs/runbooks.md#seqsvrproposalsfail
 
   # From the 20th minute on one frame of a hundred takes between 3.2 and 6.4 ms.
@@ -969,7 +975,9 @@ tests:
           - exp_labels: { severity: warning, set: s, instance: alloc-1 }
             exp_annotations:
               summary: One frame of a thousand waits for 6.08ms or longer in alloc-1
-              description: The goal is 3 ms. Calls wait for raises, for sections on the move, or for the processor.
+              description: >-
+                A frame is a batch of calls, and should take under 3 ms. Calls wait for a higher ceiling, for a section
+                that is moving, or for the processor.
               runbook_url: docs/runbooks.md#seqsvrframesslow
 
   # Each try fails from the 10th minute on.
@@ -985,7 +993,7 @@ tests:
           - exp_labels: { severity: info, set: s, instance: backup-1 }
             exp_annotations:
               summary: Backups on backup-1 failed 59 times in an hour
-              description: The last good one stays. Each try that fails is made again within a minute.
+              description: The last good snapshot is kept. A failed attempt is repeated within a minute.
               runbook_url: docs/runbooks.md#seqsvrbackuptooold
 
   # The node starts empty in minute 10, and the next backup saves that.
@@ -1017,7 +1025,7 @@ tests:
           - exp_labels: { severity: info, set: s, instance: alloc-1, job: seqsvr-alloc }
             exp_annotations:
               summary: Readers of alloc-1 keep waiting for plain numbers
-              description: Somebody calls next or INCR on counters that have readers, who then get each record late.
+              description: A caller uses next or INCR on counters that have readers, so those readers get records late.
               runbook_url: docs/runbooks.md#seqsvrstabletrails
 
   # Redirects are no failures; from the 10th minute on two calls of a hundred end with Internal.
@@ -1043,7 +1051,8 @@ tests:
             exp_annotations:
               summary: More than 1 % of the calls that alloc-1 handles fail
               description: >-
-                Unknown, Internal, DataLoss or DeadlineExceeded. A redirect to another owner or leader is none of these.
+                The calls end with the gRPC status Unknown, Internal, DataLoss or DeadlineExceeded. Redirects to another
+                owner or leader do not count.
               runbook_url: docs/runbooks.md#seqsvrcallsfail
 
   # From the 10th minute on one call of ten takes too long.
@@ -1065,7 +1074,8 @@ tests:
             exp_annotations:
               summary: More than 5 % of the calls that alloc-1 handles fail
               description: >-
-                Unknown, Internal, DataLoss or DeadlineExceeded. A redirect to another owner or leader is none of these.
+                The calls end with the gRPC status Unknown, Internal, DataLoss or DeadlineExceeded. Redirects to another
+                owner or leader do not count.
               runbook_url: docs/runbooks.md#seqsvrcallsfail
 
   # A certificate that nobody replaces: 14 days and ten minutes are left, then less.
@@ -1275,8 +1285,8 @@ tests:
             exp_annotations:
               summary: Only 1 stores of set 's' can be reached, fewer than a majority
               description: >-
-                No leader without a majority. If 'seqctl cluster status' says healthy, check the certificate and network
-                of Prometheus.
+                The stores need a majority to elect a leader. If 'seqctl cluster status' says healthy, check the
+                certificate and network of Prometheus.
               runbook_url: docs/runbooks.md#seqsvrinsufficientstores
 
   # In set a, an AllocSvr stops cleanly. In b, one crashes and its target vanishes. In c, one is removed.
@@ -1350,20 +1360,17 @@ tests:
           - exp_labels: { severity: critical, set: a }
             exp_annotations:
               summary: No gateway of set 'a' serves
-              description: >-
-                They are down, have vanished, or cannot reach the cluster. Every call through a gateway fails.
+              description: The gateways are down, are gone, or cannot reach the cluster. Every call through them fails.
               runbook_url: docs/runbooks.md#seqsvrnogateway
           - exp_labels: { severity: critical, set: b }
             exp_annotations:
               summary: No gateway of set 'b' serves
-              description: >-
-                They are down, have vanished, or cannot reach the cluster. Every call through a gateway fails.
+              description: The gateways are down, are gone, or cannot reach the cluster. Every call through them fails.
               runbook_url: docs/runbooks.md#seqsvrnogateway
           - exp_labels: { severity: critical, set: c }
             exp_annotations:
               summary: No gateway of set 'c' serves
-              description: >-
-                They are down, have vanished, or cannot reach the cluster. Every call through a gateway fails.
+              description: The gateways are down, are gone, or cannot reach the cluster. Every call through them fails.
               runbook_url: docs/runbooks.md#seqsvrnogateway
       - { alertname: SeqsvrGatewayDown, eval_time: 14m, exp_alerts: [] }
       - alertname: SeqsvrGatewayDown

@@ -33,7 +33,10 @@ function newerDataOf(voters: readonly Voter[], known: StoreStatus | undefined): 
   const highest = newer.map(ceilingOf).reduce((most, ceiling) => (ceiling > most ? ceiling : most));
   const names = namesOf(newer);
   const has = newer.length === 1 ? 'has' : 'have';
-  const aim = highest > BUMP_MAX ? `with the data of ${names}, against which it checks the bump` : 'to end the repeats';
+  const aim =
+    highest > BUMP_MAX
+      ? `with the data of ${names}, against which it checks the size of the jump`
+      : 'to end the repeats';
   return {
     problem: `numbers may repeat: ${names} ${has} newer data than the cluster, with counters up to ${highest}`,
     step: {

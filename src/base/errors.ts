@@ -18,17 +18,23 @@ export const ERRORS = {
   NOT_OWNER: {
     definite: true,
     retryable: true,
-    doc: 'Another AllocSvr serves this section. Internal: the client follows it and never shows it.',
+    doc:
+      'Another AllocSvr serves this counter. The client repeats the call there, ' +
+      'so an application never sees this code.',
   },
   NOT_LEADER: {
     definite: true,
     retryable: true,
-    doc: 'This StoreSvr is not the Raft leader. Internal: StoreClient follows it and never shows it.',
+    doc:
+      'This store is not the Raft leader. The client repeats the call at the leader, ' +
+      'so an application never sees this code.',
   },
   UNAVAILABLE: {
     definite: false,
     retryable: true,
-    doc: 'No node could serve the call: no owner, no lease, no leader, or no connection.',
+    doc:
+      'No node could serve the call, because the counter has no owner with a valid lease, ' +
+      'the stores have no leader, or no node is reachable.',
   },
   TIMEOUT: {
     definite: false,
@@ -40,12 +46,12 @@ export const ERRORS = {
   ABORTED: {
     definite: false,
     retryable: false,
-    doc: 'The caller cancelled through its AbortSignal; `cause` is the abort reason.',
+    doc: 'The caller cancelled the call through its AbortSignal. The `cause` of the error is the reason of that signal.',
   },
   RESOURCE_EXHAUSTED: {
     definite: true,
     retryable: true,
-    doc: 'A queue is at its limit; try again after `retryAfterMs`.',
+    doc: 'A queue is full, or the caller has exceeded a rate limit. Try again after the `retryAfterMs` of the error.',
   },
   UNAUTHENTICATED: { definite: true, retryable: false, doc: 'The server could not authenticate the caller.' },
   PERMISSION_DENIED: {
@@ -62,8 +68,8 @@ export const ERRORS = {
     definite: true,
     retryable: false,
     doc:
-      'Refused for safety: too few of the remaining StoreSvrs are active to form a quorum. ' +
-      'The message has the counts.',
+      'The change was refused, because too few active stores would remain to form a quorum. ' +
+      'The message gives the counts.',
   },
   CLOSED: { definite: true, retryable: false, doc: 'This client, server or node was closed.' },
 } as const satisfies Record<string, { definite: boolean; retryable: boolean; doc: string }>;

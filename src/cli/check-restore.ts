@@ -15,8 +15,8 @@ try {
   const bundleBump = BigInt(readFileSync(join(restore, 'bump'), 'utf8'));
   console.error(
     report === undefined
-      ? `${dataDir} has no data to compare the bump with`
-      : `after this bundle's bump of ${bundleBump}: ${report}`,
+      ? `${dataDir} has no data to compare the jump with`
+      : `after this bundle's jump of ${bundleBump}: ${report}`,
   );
   const bump = bundleBump + neededBump;
   const kept = `${dataDir} was kept, because it is ahead of this bundle: stop every machine, and restore again`;

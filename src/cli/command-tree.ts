@@ -27,7 +27,7 @@ export const NOUNS: Readonly<Record<string, NounEntry>> = {
     load: async () => (await import('./start/command.ts')).startCommand,
   },
   'start-over': {
-    summary: 'Let an AllocSvr join a cluster that was bootstrapped again on empty directories',
+    summary: 'Let an AllocSvr join a cluster that was created again on empty directories',
     load: async () => (await import('./start-over/command.ts')).startOverCommand,
   },
   init: {
@@ -134,7 +134,7 @@ export const NOUNS: Readonly<Record<string, NounEntry>> = {
     load: async () => (await import('./completion/command.ts')).completionCommand,
   },
   bench: {
-    summary: 'Measure throughput and latency (timed from when each call was due)',
+    summary: 'Measure throughput, and latency from the time at which each call was scheduled',
     load: async () => (await import('./bench/command.ts')).benchCommand,
   },
   check: {
@@ -150,7 +150,7 @@ export const NOUNS: Readonly<Record<string, NounEntry>> = {
     load: async () => (await import('./debug/command.ts')).debugCommand,
   },
   verify: {
-    summary: 'Check a recorded history for duplicate or out-of-order numbers',
+    summary: 'Check a recording of calls for duplicate or out-of-order numbers',
     load: async () => (await import('./verify/command.ts')).verifyCommand,
   },
   version: {

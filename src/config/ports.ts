@@ -10,13 +10,13 @@ export const GATEWAY_PORTS = {
   httpListen: {
     isOptional: true,
     description:
-      'The listen address for HTTP/JSON, which serves every counter. ' +
+      'The listen address for HTTP/JSON. This port also serves the counters that other nodes own. ' +
       'With `tls` it accepts the same callers as `listen`. If omitted, there is no HTTP port.',
   },
   redisListen: {
     isOptional: true,
     description:
-      'The listen address for the Redis protocol, which serves every counter. ' +
+      'The listen address for the Redis protocol. This port also serves the counters that other nodes own. ' +
       'With `tls` it accepts the same callers as `listen`.',
   },
 } as const;
@@ -39,7 +39,8 @@ export const PORTS = {
   gateway: {
     listen: {
       isOptional: true,
-      description: 'The listen address for gRPC. A gateway needs this or the address of another protocol.',
+      description:
+        'The listen address for gRPC. A gateway needs at least one of `listen`, `httpListen` and `redisListen`.',
     },
     adminListen,
     ...GATEWAY_PORTS,

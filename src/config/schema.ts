@@ -61,7 +61,8 @@ const geometrySchema = z.strictObject({
   uidsPerSection: fields
     .integerOr(DEFAULT_GEOMETRY.uidsPerSection, { from: 1, to: UIDS_PER_SECTION_MAX })
     .describe(
-      `How many consecutive uids form a section and share one max_seq. A set has at most ${SECTIONS_MAX} sections.`,
+      'How many consecutive uids form a section and share one owner and one ceiling. ' +
+        `A set has at most ${SECTIONS_MAX} sections.`,
     ),
 });
 
@@ -75,19 +76,21 @@ const quotasSchema = z.strictObject({
   numbersPerSecond: fields
     .integerOr(0, { from: 0, to: NUMBERS_MAX })
     .describe(
-      'Maximum numbers per second for one caller. A range takes many numbers at once, ' +
-        'and the rate of numbers determines the size of each raise. 0 means no limit.',
+      'Maximum numbers per second for one caller. A call for a range counts with all its numbers. 0 means no limit.',
     ),
   burst: fields
     .durationOr(DEFAULT_BURST_MS, { fromMs: 1, toMs: BURST_MAX_MS })
-    .describe('The burst allowance: a caller may use the quota for this much time at once.'),
+    .describe(
+      'How much unused quota a caller may save up and spend at once. With `1s`, that is the quota of one second.',
+    ),
 });
 
 const redisIgnoreExpire = fields
   .booleanOr(false)
   .describe(
-    'Makes `EXPIRE` and its family succeed and do nothing on the Redis port, for keys that expire only to clean up. ' +
-      'A rate limiter on that port would then stay locked permanently.',
+    'Makes the Redis port accept and ignore `EXPIRE` and similar commands. ' +
+      'Use it if your application sets an expiry only to clean up old keys. ' +
+      'A rate limiter that waits for its key to expire would block forever.',
   );
 
 /** The `limits` block of an AllocSvr's config file. */
@@ -99,19 +102,21 @@ const limitsSchema = quotasSchema.extend({
     .integerOr(defaultLimits.advanceMax, { from: 1, to: Number(ADVANCE_MAX) })
     .describe(
       'Maximum distance by which one `advance` may move a counter. Larger requests fail with INVALID_ARGUMENT. ' +
-        'A seed such as the time in milliseconds needs more than the default.',
+        'To start a counter at a value such as the Unix time in milliseconds, increase this limit.',
     ),
   uidLiftPerSecond: fields
     .integerOr(defaultLimits.uidLiftPerSecond, { from: 0, to: NUMBERS_MAX })
     .describe(
-      `Maximum rate, in numbers per second, at which advances and ranges above ${FREE_COUNT_MAX} ` +
-        `may move one uid's counter. Unused allowance accumulates for up to 9 hours. 0 means no limit.`,
+      'Maximum rate, in numbers per second, ' +
+        `at which one uid's counter may grow through \`advance\` and through ranges of over ${FREE_COUNT_MAX} ` +
+        'numbers. Unused allowance accumulates for up to 9 hours. 0 means no limit.',
     ),
   sectionLiftPerSecond: fields
     .integerOr(defaultLimits.sectionLiftPerSecond, { from: 0, to: NUMBERS_MAX })
     .describe(
-      "Like `uidLiftPerSecond`, but for a section's highest counter, to which all its other " +
-        'counters jump after a crash. At the default rate a counter lasts 136 years. 0 means no limit.',
+      'The same limit as `uidLiftPerSecond`, for the highest counter of each section. After a crash, ' +
+        "the section's other counters jump to that value. At the default rate, " +
+        'a counter reaches its maximum after 136 years. 0 means no limit.',
     ),
 });
 
@@ -152,7 +157,7 @@ export const storeSchema = z.strictObject({
   join: fields
     .booleanOr(false)
     .describe(
-      'Join an existing cluster: the store waits to be added and never bootstraps a new cluster. ' +
+      'Makes the store wait until it is added to an existing cluster, so that it never creates a new one. ' +
         'Omit `nodeId` if this is true.',
     ),
   nodeId: fields
@@ -182,39 +187,47 @@ export const storeSchema = z.strictObject({
     ),
   geometry: geometrySchema
     .prefault({})
-    .describe('The uids of this set and how they are divided into sections. Fixed at bootstrap.'),
+    .describe(
+      'The uids of this set and how they are divided into sections. This cannot change once the cluster exists.',
+    ),
   lease: fields
     .optionalDuration({ fromMs: LEASE_MIN_MS, toMs: LEASE_MAX_MS })
     .describe(
-      `How long an AllocSvr may serve after a confirmed renewal. Must exceed 4 x \`election\`. ` +
+      'How long an AllocSvr may serve after the stores have renewed its lease. Must exceed 4 x `election`. ' +
         `Defaults to ${DEFAULT_LEASE_TERMS.leaseMs}ms, or more if a longer \`election\` requires it. ` +
-        `After bootstrap, change it with \`seqctl lease set\`.`,
+        'In an existing cluster, change it with `seqctl lease set`.',
     ),
   drift: fields
     .fieldOr(`${DEFAULT_LEASE_TERMS.driftPpm / 10_000}%`, DRIFT_KIND, fields.parsePpm)
     .describe(
-      'The maximum rate error of any clock in the cluster. After bootstrap, change it with `seqctl lease set`.',
+      'How much too fast or too slow the clock of any node may run. In an existing cluster, ' +
+        'change it with `seqctl lease set`.',
     ),
   leaseMargin: fields
     .durationOr(DEFAULT_LEASE_TERMS.marginMs, { fromMs: 0, toMs: MARGIN_MAX_MS })
     .describe(
-      "A safety margin added to the arbiter's wait of lease x (1 + drift) / (1 - drift). " +
-        'After bootstrap, change it with `seqctl lease set`.',
+      'The sections of a silent AllocSvr get a new owner after lease x (1 + drift) / (1 - drift), ' +
+        'plus this margin. In an existing cluster, change it with `seqctl lease set`.',
     ),
   raiseBy: fields
     .bigintOr(DEFAULT_RAISE_BY, { from: 1n, to: RAISE_BY_MAX })
-    .describe("How much a raise adds to max_seq while a section's rate is unknown. Fixed at bootstrap."),
+    .describe(
+      "How much an AllocSvr adds to a section's ceiling while it does not yet know how fast the section is used. " +
+        'This cannot change once the cluster exists.',
+    ),
   keySlots: fields
     .optionalInteger({ from: 0, to: KEY_SLOTS_MAX })
     .describe(
       `How many counters the keys of a new cluster are hashed to. Defaults to ${DEFAULT_KEY_SLOT_COUNT}. ` +
-        `Fixed at bootstrap; with 0, \`seqctl keys enable\` can create them later.`,
+        'The number cannot change later, except that `seqctl keys enable` creates the counters in a cluster that ' +
+        'began with 0.',
     ),
   writeTimeout: fields
     .optionalDuration({ fromMs: WRITE_TIMEOUT_MIN_MS, toMs: WRITE_TIMEOUT_MAX_MS })
     .describe(
       'How long a writer may take from asking for a number until its record is visible. ' +
-        `Defaults to ${DEFAULT_WRITE_TIMEOUT_MS / 1000}s. After bootstrap, change it with \`seqctl lease set\`.`,
+        `Defaults to ${DEFAULT_WRITE_TIMEOUT_MS / 1000}s. In an existing cluster, ` +
+        'change it with `seqctl lease set`.',
     ),
   keepLogEntries: fields
     .integerOr(DEFAULT_KEEP_LOG_ENTRIES, { from: 1, to: KEEP_LOG_ENTRIES_MAX })
@@ -222,8 +235,9 @@ export const storeSchema = z.strictObject({
   jumpRate: fields
     .integerOr(DEFAULT_JUMP_RATE, { from: 0, to: JUMP_RATE_MAX })
     .describe(
-      'The least numbers that every counter skips for each second of a long stop, in case the data is an old copy. ' +
-        '0 turns that off. Use the same value for all stores.',
+      'After a long stop of the whole cluster, ' +
+        'every counter jumps by at least this much for each second of the stop, ' +
+        'because the data may be an old copy. 0 turns that jump off. Use the same value for all stores.',
     ),
   awaitAllocs: fields
     .integerOr(0, { from: 0, to: 1_000 })
@@ -237,7 +251,7 @@ export const storeSchema = z.strictObject({
     .max(STANDBYS_MAX, `must name at most ${STANDBYS_MAX} AllocSvrs`)
     .describe(
       'Starts a new cluster with the policy `primary-standby` and these AllocSvrs as standbys. ' +
-        'It has no effect once any policy was set; use `seqctl policy set` then.',
+        'Once the cluster has a policy, only `seqctl policy set` changes it.',
     )
     .optional(),
   heartbeat: fields
@@ -253,7 +267,7 @@ export const storeSchema = z.strictObject({
 export const allocSchema = z.strictObject({
   role: z.literal('alloc').describe('The role of this process.'),
   name: fields.nameField.describe(
-    "This AllocSvr's name, unique in its set. A second process with the same name supersedes the first.",
+    "This AllocSvr's name, unique in its set. A second process with the same name replaces the first.",
   ),
   cluster: clusterField
     .describe(
@@ -281,18 +295,21 @@ export const allocSchema = z.strictObject({
   renewEvery: fields
     .durationOr(DEFAULT_RENEW_EVERY_MS, { fromMs: RENEW_EVERY_MIN_MS, toMs: RENEW_EVERY_MAX_MS })
     .describe(
-      "The lease renewal interval. At most a quarter of the cluster's lease. " +
-        'Unless it is set, an AllocSvr without sections renews half as often.',
+      "How often the AllocSvr renews its lease. At most a quarter of the cluster's `lease`. " +
+        'If this key is omitted, an AllocSvr without sections renews only half as often.',
     ),
   raiseAhead: fields
     .durationOr(DEFAULT_RAISE_AHEAD_MS, { fromMs: RAISE_AHEAD_MIN_MS, toMs: RAISE_AHEAD_MAX_MS })
     .describe(
-      "How long one raise of max_seq should last at the section's recent rate. " +
-        'With a longer time, counters jump further after a crash.',
+      "The AllocSvr raises a section's ceiling by as many numbers as the section uses in this time, " +
+        'at its recent rate. With a longer time, counters jump further after a crash.',
     ),
   strict: fields
     .booleanOr(false)
-    .describe('Makes every call STRICT: a quorum of stores confirms it, so ordering does not depend on clocks.'),
+    .describe(
+      'Makes a quorum of stores confirm the owner for every call (STRICT mode), ' +
+        'so that the order of numbers does not depend on clocks.',
+    ),
   limits: limitsSchema
     .prefault({})
     .describe(
@@ -301,8 +318,9 @@ export const allocSchema = z.strictObject({
     ),
   dataDir: fields.pathField
     .describe(
-      'The directory for the current store addresses, and for the counters after a clean stop without a successor. ' +
-        "If omitted, each uid continues from its section's highest number after such a stop.",
+      'The directory in which the AllocSvr saves the addresses of the stores. ' +
+        'It also saves its counters there if it stops cleanly and no other AllocSvr takes them. If omitted, ' +
+        "each counter jumps to its section's highest number after such a stop.",
     )
     .optional(),
   workers: fields
@@ -320,8 +338,8 @@ export const gatewaySchema = z.strictObject({
   name: fields.nameField.describe("This gateway's name in logs and in its certificate."),
   cluster: clusterField
     .describe(
-      'The id of the cluster at `endpoints`. Other clusters are treated as unreachable. ' +
-        'Defaults to the first that answers after each start.',
+      'The id of the cluster at `endpoints`. Other clusters are treated as unreachable. If omitted, ' +
+        'the gateway uses the first cluster that answers after each start.',
     )
     .optional(),
   endpoints: z
@@ -329,7 +347,7 @@ export const gatewaySchema = z.strictObject({
     .min(1, 'must name at least one node, got none')
     .max(ENDPOINTS_MAX, `must name at most ${ENDPOINTS_MAX} nodes`)
     .describe(
-      'The advertised addresses of the stores or AllocSvrs to contact first, all of one set. ' +
+      'The advertised addresses of the stores or AllocSvrs to contact first. All must belong to the same set. ' +
         'One reachable node is enough.',
     ),
   ...portFields('gateway'),

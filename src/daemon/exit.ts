@@ -193,7 +193,7 @@ function adviceOn(error: unknown, isSingleNode = false): string | undefined {
   if (error instanceof CorruptionError)
     return 'keep a copy of the data directory; OPERATIONS.md explains how to recover the node';
   if (error instanceof SnapshotCorruptionError)
-    return 'use an older snapshot: the older it is, the larger the bump that a restore needs';
+    return 'use an older snapshot: the older it is, the larger the jump that a restore needs';
   const onDisk = diskAdvice(error, isSingleNode);
   if (onDisk !== undefined) return onDisk;
   // classic-level names the file and the reason only in a cause.

@@ -61,7 +61,9 @@ export const LINE_DOCS = {
     },
     noCluster: {
       level: 'warn',
-      when: "A store's directory holds no cluster. It waits for its volume, a restore or `seqctl cluster create`.",
+      when:
+        "A store's data directory holds no cluster. The store waits until you mount its volume, " +
+        'restore a snapshot or run `seqctl cluster create`.',
       fields: ['dataDir', 'address', 'advice'],
     },
     passwordIgnored: {
@@ -73,11 +75,15 @@ export const LINE_DOCS = {
     gatewayListening: { level: 'info', when: 'A port for applications is open.', fields: ['address', 'protocol'] },
     shareFull: {
       level: 'warn',
-      when: "The node refused a call because its caller's share of a budget was full.",
+      when: 'The node refused a call, because the caller already uses its whole share of the resource that `budget` names.',
       fields: ['budget', 'caller', 'leftOutCount'],
     },
-    clusterReached: { level: 'info', when: 'A gateway reaches its cluster.', fields: ['cluster'] },
-    clusterUnreachable: { level: 'warn', when: 'No node of its cluster answers a gateway.', fields: ['error'] },
+    clusterReached: { level: 'info', when: 'A gateway has connected to its cluster.', fields: ['cluster'] },
+    clusterUnreachable: {
+      level: 'warn',
+      when: 'A gateway gets no answer from any node of its cluster.',
+      fields: ['error'],
+    },
     monotonicityViolated: {
       level: 'error',
       when:
@@ -87,12 +93,16 @@ export const LINE_DOCS = {
     },
     processNoteFailed: {
       level: 'warn',
-      when: 'The note in SEQSVR_RUNTIME_DIR could not be updated. After a crash, the arbiter waits out the lease.',
+      when:
+        'A file in SEQSVR_RUNTIME_DIR could not be updated. Without it, ' +
+        'a restarted process cannot report its crash, so a takeover waits until the lease expires.',
       fields: ['error'],
     },
     awaitingDns: {
       level: 'info',
-      when: 'An AllocSvr has a new IP address, and waits for DNS caches to drop the old one while others serve.',
+      when:
+        'An AllocSvr has a new IP address. While other AllocSvrs serve, ' +
+        'it waits for DNS caches to drop the old address.',
       fields: ['name', 'waitMs'],
     },
     processReady: { level: 'info', when: 'The node is serving.', fields: ['address', 'pid'] },
@@ -108,12 +118,16 @@ export const LINE_DOCS = {
     },
     leadershipHandedOver: {
       level: 'info',
-      when: 'A combined process no longer leads, because it is stopping, is the only active node, or hears no other.',
+      when:
+        'A process with both roles transferred the Raft leadership, because it is stopping, ' +
+        'its AllocSvr is the only active one, or no other AllocSvr can reach it.',
       fields: ['to'],
     },
     leadershipNotHandedOver: {
       level: 'warn',
-      when: 'No store took the leadership from a combined process. If that is stopping, the others hold an election.',
+      when:
+        'A process with both roles failed to transfer the Raft leadership. If the process is stopping, ' +
+        'the other stores hold an election.',
       fields: ['error'],
     },
     processStopped: { level: 'info', when: 'The node stopped cleanly.', fields: [] },
@@ -146,7 +160,7 @@ export const LINE_DOCS = {
     },
     quarantineNotNoted: {
       level: 'error',
-      when: 'The quarantine note could not be written to disk. The process exits.',
+      when: 'The store could not record on disk that its data is corrupt. The process exits.',
       fields: ['error'],
     },
     rejoining: {
@@ -178,7 +192,9 @@ export const LINE_DOCS = {
     },
     rootsReplaced: {
       level: 'warn',
-      when: 'The changed files are still refused, but the node now trusts only the roots that are in its CA file.',
+      when:
+        'The changed certificate files are still invalid, but the CA file is readable. ' +
+        'The node now trusts only the CAs in that file.',
       fields: ['ca'],
     },
     certificatePassedOver: {
@@ -190,7 +206,9 @@ export const LINE_DOCS = {
     },
     certificateEndsSoon: {
       level: 'warn',
-      when: 'Daily, in the last 30 days of a certificate of the node, a CA or a caller, or its last tenth if shorter.',
+      when:
+        'A certificate of the node, a CA or a caller expires soon. Logged daily in its last 30 days, ' +
+        'or in the last tenth of its lifetime if that is shorter.',
       fields: ['cert', 'holder', 'endsAt', 'days', 'advice'],
     },
     callerCertificateRejected: {
@@ -246,7 +264,9 @@ export const STORE_EVENT_DOCS: DocsOf<StoreEvent> = {
   snapshotUnreadable: { when: 'A snapshot from a peer was unreadable and was discarded.', fields: [`from`, 'index'] },
   written: { when: 'A write to the Raft log was synced to disk.', fields: ['entryCount', 'tookMs'] },
   diskStalled: {
-    when: 'A write has been pending for longer than an election timeout. A leader hands over to a faster quorum.',
+    when:
+      'A write has been pending for longer than an election timeout. ' +
+      'If this store leads and a quorum of the others is faster, it transfers the leadership.',
     fields: ['forMs', 'isLeader'],
   },
   lateTick: { when: 'A Raft tick ran late because the event loop was delayed.', fields: ['lateMs'] },
@@ -290,7 +310,10 @@ export const STORE_EVENT_DOCS: DocsOf<StoreEvent> = {
     fields: ['peerId', 'index', 'totalBytes'],
   },
   ceilingsFolded: {
-    when: 'A key section had too many own ceilings, so the lowest now lift all its keys after a crash.',
+    when:
+      'Too many keys of a section had a ceiling of their own, ' +
+      'so the lowest were merged into the ceiling that its keys share. ' +
+      'The other keys jump to that ceiling after a crash.',
     fields: ['section', 'ceilingCount', 'formerMaxSeq', 'maxSeq'],
   },
   backupSent: {
@@ -302,7 +325,9 @@ export const STORE_EVENT_DOCS: DocsOf<StoreEvent> = {
     fields: ['by'],
   },
   settingIgnored: {
-    when: 'The config file differs from a setting that was fixed at bootstrap. The committed value applies.',
+    when:
+      'The config file differs from a setting that was fixed when the cluster was created. ' +
+      "The cluster's value applies.",
     fields: ['setting', 'committed', 'configured'],
   },
   initialised: { when: 'The cluster was bootstrapped.', fields: ['clusterId', 'sectionCount'] },
@@ -317,7 +342,7 @@ export const STORE_EVENT_DOCS: DocsOf<StoreEvent> = {
   memberAdded: { when: 'A member was added as a learner.', fields: ['nodeId', 'name', 'nodeUuid'] },
   memberPromoted: { when: 'A learner was promoted to voter.', fields: ['nodeId'] },
   memberReplacing: {
-    when: 'A joint configuration change makes `nodeId` a voter and removes `oldId`.',
+    when: 'One change of the Raft group makes `nodeId` a voter and removes `oldId`.',
     fields: ['nodeId', 'oldId'],
   },
   memberRemoved: { when: 'A member was removed. Its data directory can never be used again.', fields: ['nodeId'] },
@@ -328,7 +353,7 @@ export const STORE_EVENT_DOCS: DocsOf<StoreEvent> = {
     fields: [`from`, 'index'],
   },
   dataDeleted: {
-    when: 'A file of the data directory is gone. Repeated every 10 s, and an alarm is raised.',
+    when: 'A file of the data directory is gone. The store raises an alarm, and repeats this line every 10 s.',
     fields: ['path'],
   },
   levelRaised: {
@@ -336,16 +361,19 @@ export const STORE_EVENT_DOCS: DocsOf<StoreEvent> = {
     fields: ['level', 'reason'],
   },
   countersJumped: {
-    when: 'The leader added `bump` to every counter, because its data may be an old copy.',
+    when: "Every counter jumped by the amount in `bump`, because the leader's data may be an old copy.",
     fields: ['age', 'jumpRate', 'bump'],
   },
   dataAgeDoubted: { when: "By the leader's clock, its data is from the future, or over a year old.", fields: ['why'] },
   fileNotUpdated: {
-    when: 'A file that only helps could not be saved or removed. The store serves on.',
+    when: 'An auxiliary file, which `why` names, could not be saved or removed. The store keeps serving.',
     fields: ['why'],
   },
-  levelHeld: { when: 'An operator put the cluster level on hold.', fields: ['reason'] },
-  levelReleased: { when: 'The hold was lifted, so the cluster level may rise again.', fields: ['reason'] },
+  levelHeld: {
+    when: 'An operator stopped the cluster level from rising, so that a rollback stays possible.',
+    fields: ['reason'],
+  },
+  levelReleased: { when: 'An operator allowed the cluster level to rise again.', fields: ['reason'] },
   allocDraining: {
     when: 'An AllocSvr is draining: it hands off its sections and receives no new ones.',
     fields: ['allocId', 'incarnation'],
@@ -409,19 +437,21 @@ export const ALLOC_EVENT_DOCS: DocsOf<AllocEvent> = {
     fields: ['version', 'lostCount', 'ownedCount'],
   },
   maxSeqRaised: {
-    when: "A raise of a section's max_seq was committed.",
+    when: 'The stores committed a higher ceiling for a section.',
     fields: ['section', 'epoch', 'maxSeq', 'tookMs'],
   },
   raiseFailed: {
-    when: 'A raise request failed. The AllocSvr retries.',
+    when: 'A request to raise a ceiling failed. The AllocSvr retries.',
     fields: ['sectionCount', 'error', 'leftOutCount'],
   },
   raiseRefused: {
-    when: 'A raise was rejected because the AllocSvr no longer owns the section.',
+    when: 'The stores refused to raise a ceiling, because the AllocSvr no longer owns the section.',
     fields: ['section', 'epoch', 'error'],
   },
   windowEmpty: {
-    when: 'A call found the window empty and is waiting for a raise. This does not happen in steady state.',
+    when:
+      'A counter has reached its ceiling, so a call waits until the ceiling is raised. ' +
+      'This does not happen under a steady load.',
     fields: ['section', 'epoch', 'leftOutCount'],
   },
   floorAboveCurrent: {
@@ -435,16 +465,15 @@ export const ALLOC_EVENT_DOCS: DocsOf<AllocEvent> = {
     fields: ['section', 'epoch', `from`, 'pageCount', 'tookMs'],
   },
   handoffFellBack: {
-    when:
-      "A section's counters were unavailable. " +
-      'Each of its uids continues above the highest number allocated in the section.',
+    when: "A section's counters did not arrive from its previous owner, so they all jump to the section's highest number.",
     fields: ['section', 'epoch', `from`, 'tookMs'],
   },
   handoffUnfinished: {
     when:
-      'A handoff of sections did not finish. With `stage` `move`, a clean stop ran out of time ' +
-      'or no successor connected for 5 s, so the rest is released without a copy. With `release` or `fetch`, ' +
-      'the stores or the next owner did not respond in time, so uids may jump.',
+      'A handoff of sections did not finish. If `stage` is `move`, ' +
+      'a clean stop ran out of time or no next owner connected for 5 s, ' +
+      'so the remaining sections are released without their counters. ' +
+      'Otherwise the stores (`release`) or the next owner (`fetch`) did not respond in time. Counters may jump.',
     fields: ['stage', 'sectionCount'],
   },
   handoffBroken: {
@@ -452,7 +481,7 @@ export const ALLOC_EVENT_DOCS: DocsOf<AllocEvent> = {
     fields: ['address', 'error', 'leftOutCount'],
   },
   countersSaved: {
-    when: 'The AllocSvr stopped cleanly without a successor and saved its counters to a file.',
+    when: 'The AllocSvr stopped cleanly and saved its counters to a file, because no other AllocSvr took them.',
     fields: ['sectionCount', 'bytes'],
   },
   countersFound: {
@@ -460,7 +489,7 @@ export const ALLOC_EVENT_DOCS: DocsOf<AllocEvent> = {
     fields: ['sectionCount'],
   },
   countersNotSaved: {
-    when: "The counters could not be saved. Each uid of these sections continues above its section's highest number.",
+    when: "The counters could not be saved. Each of them jumps to its section's highest number.",
     fields: ['sectionCount', 'why'],
   },
   storesNotSaved: {
@@ -482,11 +511,11 @@ export const ALLOC_EVENT_DOCS: DocsOf<AllocEvent> = {
     fields: ['callCount', 'error', 'leftOutCount'],
   },
   sectionsSealed: {
-    when: 'Sections were sealed. No more numbers are allocated in their current epochs.',
+    when: 'The AllocSvr stopped serving some sections, so that their counters are final and can be handed off.',
     fields: ['sectionCount'],
   },
   sectionsReleased: {
-    when: 'Sections were released, to their successors if they have any.',
+    when: 'The AllocSvr gave up sections. Each goes to its next owner, if one was planned.',
     fields: ['releasedCount', 'refusedCount'],
   },
   reservationExpired: {
@@ -500,7 +529,7 @@ export const ALLOC_EVENT_DOCS: DocsOf<AllocEvent> = {
     fields: ['uid', 'keySlot', 'seq', 'caller', 'tookMs', 'leftOutCount'],
   },
   largeAdvance: {
-    when: 'An advance skipped over a million numbers. The line has the component `audit`.',
+    when: 'An `advance` skipped more than a million numbers. This line has the component `audit` instead of `alloc`.',
     fields: ['uid', 'keySlot', 'who', 'requestedBy', 'before', 'after', 'leftOutCount'],
   },
   drainFailed: { when: 'The AllocSvr could not notify the stores that it is draining.', fields: ['error'] },

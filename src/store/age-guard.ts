@@ -151,7 +151,7 @@ export class AgeGuard {
     const [age, bump] = [formatAge(ageMs), jumpFor({ ageMs, rate: jumpRate })];
     if (ageMs > AGE_MAX_MS)
       observe({ type: 'dataAgeDoubted', why: `the data is ${age} old, of which only a year counts; check the clock` });
-    const reason = `the data was ${age} old, lifted by ${bump}`;
+    const reason = `the data was ${age} old, so counters jumped by ${bump}`;
     await this.#propose({ type: 'jump', bump, mayPassInt32: false, atMs, reason });
     observe({ type: 'countersJumped', age, jumpRate, bump });
     this.#port.wake();

@@ -198,7 +198,7 @@ describe('snapshot restore', function () {
         await outgrowSnapshot();
         const { talk } = await machines.offline(lineOf(bump));
         expect(talk)
-          .to.match(/^the bump is increased from \d+ to \d{8}\b/)
+          .to.match(/^the jump is increased from \d+ to \d{8}\b/)
           .and.not.include('set add');
         await serve();
       });
@@ -227,7 +227,7 @@ describe('snapshot restore', function () {
         await outgrowSnapshot(to);
         spoil(pattern, change);
         expect((await machines.offline(lineOf())).talk).to.match(
-          /the bump is increased[^]*is damaged, and what could still/,
+          /the jump is increased[^]*is damaged, and what could still/,
         );
         await serve();
       });
@@ -240,7 +240,7 @@ describe('snapshot restore', function () {
         await launch().logged('quarantined');
         await machines.kill(1);
       }
-      expect((await machines.offline(lineOf())).talk).to.include('the bump is increased');
+      expect((await machines.offline(lineOf())).talk).to.include('the jump is increased');
       await serve();
     });
 
@@ -278,7 +278,7 @@ describe('snapshot restore', function () {
         await machines.running.get(1)!.stop();
         rmSync(join(data, lost), { recursive: true });
         expect((await machines.offline(lineOf())).talk).to.match(
-          /the bump is increased[^]*warning: [^]*saved at its last stop/,
+          /the jump is increased[^]*warning: [^]*saved at its last stop/,
         );
         await serve();
       });

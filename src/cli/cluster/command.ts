@@ -106,7 +106,7 @@ export const clusterCommand = defineNoun({
       repeatable: ['names'],
       examples: {
         '$0 cluster can-stop store-2': 'Check now (exit code 0 yes, 5 no, 3 if no node answers)',
-        '$0 cluster can-stop alloc-2 --wait': 'Wait until the node restarted before it is back',
+        '$0 cluster can-stop alloc-2 --wait': 'Wait until the previously restarted node is back',
       },
       run(args, streams) {
         const connection = parseConnection(args, args.wait ? WAIT_DEFAULT : undefined);
@@ -128,7 +128,8 @@ export const clusterCommand = defineNoun({
     }),
     defineCommand({
       usage: 'level [action]',
-      summary: 'Show, raise or hold the cluster level, which enables data that older versions cannot read',
+      summary:
+        'Show, raise or hold the cluster level; a higher level enables data formats that older versions cannot read',
       positionals: {
         action: {
           type: 'string',

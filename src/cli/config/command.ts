@@ -142,7 +142,7 @@ export const configCommand = defineNoun({
     }),
     defineCommand({
       usage: 'join <path>',
-      summary: "Set 'join: true' in store configs, so that an empty disk never bootstraps a second cluster",
+      summary: "Set 'join: true' in store configs, so that a store with an empty disk never creates a second cluster",
       positionals: { path: { type: 'string', demandOption: true, describe: 'Config file (YAML) or directory' } },
       options: { output: CONNECTION_OPTIONS.output },
       examples: { '$0 config join nodes': "Correct all store configs and bundles that 'init --out nodes' wrote" },

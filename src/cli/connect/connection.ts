@@ -120,7 +120,7 @@ export const LONG_RUNNING_OPTIONS = {
 export const COUNTER_OPTIONS = {
   key: {
     type: 'string',
-    describe: 'Key to use instead of a uid: any text of 1 to 512 bytes. With a uid, the same as --tls-key',
+    describe: 'Key to use instead of a uid: any text of 1 to 512 bytes. If a uid is given, this flag means --tls-key',
     requiresArg: true,
   },
   'tls-key': CONNECTION_OPTIONS.key,

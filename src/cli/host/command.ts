@@ -33,7 +33,7 @@ export const hostCommand = defineNoun({
     }),
     defineCommand({
       usage: 'add <host>',
-      summary: "Make a machine's store a voter and, under primary-standby, its AllocSvr a standby",
+      summary: 'Add a machine: its store becomes a voter and, with the policy primary-standby, its AllocSvr a standby',
       positionals: { host: HOST },
       options: {
         replaces: { type: 'string', describe: 'The machine to remove permanently', requiresArg: true },

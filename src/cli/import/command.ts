@@ -23,7 +23,7 @@ export const importCommand = defineNoun({
     keys: {
       type: 'boolean',
       default: false,
-      describe: 'Import keys (any text) instead of uids; digits are text too',
+      describe: 'Import keys (any text) instead of uids, even if they consist of digits',
     },
     'verbatim-keys': {
       type: 'boolean',
@@ -32,7 +32,7 @@ export const importCommand = defineNoun({
     },
     accept: {
       choices: DOUBT_NAMES,
-      describe: 'A doubt about the source that you have ruled out; the error names it (repeatable)',
+      describe: 'Continue although this check of the source fails; the error names the check (repeatable)',
       requiresArg: true,
     },
     file: {
@@ -79,8 +79,8 @@ export const importCommand = defineNoun({
       type: 'string',
       default: '',
       describe:
-        'Redis key prefix that is removed: with seq:, seq:42 becomes uid 42, or seq:order key order, ' +
-        'and callers must use the new name',
+        "Prefix to remove from Redis keys: with 'seq:', seq:42 becomes the uid 42, and seq:order the key 'order'. " +
+        'Callers must then use the new names',
       requiresArg: true,
     },
     except: {
@@ -98,7 +98,7 @@ export const importCommand = defineNoun({
     shadow: {
       type: 'boolean',
       default: false,
-      describe: 'Only compare (exit code 1 if a counter is below the source)',
+      describe: 'Only compare the counters with the source (exit code 1 if a counter is lower)',
     },
     'dry-run': DRY_RUN,
     yes: YES,

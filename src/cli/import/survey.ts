@@ -84,10 +84,10 @@ export function forecastOf(surveys: readonly (Pick<SetSurvey, 'lifts'> | SeqErro
   const crossed = LIMITS.filter(({ value }) => lifts.some(({ from, to }) => from < value && to >= value));
   return [
     lifts.length === 0
-      ? 'after this import, a crash lifts no other counter further than it would now'
-      : `after this import, a crash could lift other counters to about ${most}, ${where}`,
+      ? 'after this import, a crash makes no other counter jump further than it would now'
+      : `after this import, a crash could make other counters jump to about ${most}, ${where}`,
     ...crossed.map(
-      ({ name }) => `warning: a crash could then lift other counters past ${name}, and counters never go back`,
+      ({ name }) => `warning: a crash could then make other counters jump past ${name}, and counters never go back`,
     ),
   ];
 }

@@ -35,7 +35,8 @@ export const initCommand = defineNoun({
   options: {
     hosts: {
       type: 'string',
-      describe: 'Comma-separated list of 1, 3 or 5 machines as HOST[:PORT]; each runs one process, and one is active',
+      describe:
+        'Comma-separated list of 1, 3 or 5 machines as HOST[:PORT]; each runs a store and an AllocSvr in one process',
       requiresArg: true,
     },
     adopt: {
@@ -72,7 +73,7 @@ export const initCommand = defineNoun({
     },
     'new-set': {
       type: 'string',
-      describe: "Uids as FIRST..LAST of a set that 'set add' will join to another; it gets no key slots",
+      describe: "Uids (FIRST..LAST) of an additional set, which 'set add' links later; it serves no keys",
       requiresArg: true,
     },
     tls: {
@@ -93,8 +94,7 @@ export const initCommand = defineNoun({
     release: {
       type: 'string',
       describe:
-        'A seqsvr-server-VERSION.tgz; writes a bundle for each host, ' +
-        'which installs it as services, to hosts/ in --out',
+        'The seqsvr-server-VERSION.tgz to install; writes an installation bundle for each machine to hosts/ in --out',
       requiresArg: true,
     },
     'save-context': {

@@ -65,7 +65,9 @@ export const leaseCommand = defineNoun({
         'allow-lower': {
           type: 'boolean',
           default: false,
-          describe: 'Confirm that writers of plain numbers keep to a lower write timeout, or have no readers',
+          describe:
+            'Confirm a lower --write-timeout: writers that use next or INCR store their records within it, ' +
+            'or their counters have no readers',
         },
         yes: YES,
         'dry-run': DRY_RUN,

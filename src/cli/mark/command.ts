@@ -28,7 +28,7 @@ export const markCommand = defineNoun({
         table: { type: 'string', describe: 'Exact name of the table', requiresArg: true },
         counter: { type: 'string', describe: "Column that holds the feed's id", requiresArg: true },
         seq: { type: 'string', default: 'seq', describe: 'Column that holds the number', requiresArg: true },
-        ignored: { type: 'string', describe: 'Columns that devices never receive, with commas', requiresArg: true },
+        ignored: { type: 'string', describe: 'Comma-separated columns that devices never receive', requiresArg: true },
         triggers: {
           type: 'string',
           describe: "On MySQL, the script that seqsvr_mark_protect has printed: a file, or '-' for standard input",

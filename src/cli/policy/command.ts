@@ -45,7 +45,7 @@ export const policyCommand = defineNoun({
           type: 'string',
           describe:
             'Comma-separated AllocSvrs that stay idle until a primary fails; ' +
-            "'section rebalance' moves their current sections",
+            "run 'section rebalance' to move their current sections away",
           requiresArg: true,
         },
         moves: {

@@ -76,7 +76,7 @@ export const sectionCommand = defineNoun({
     }),
     defineCommand({
       usage: 'show <id>',
-      summary: 'Show the owner, epoch, max_seq and headroom of a section',
+      summary: 'Show the owner, epoch, ceiling (max_seq) and headroom of a section',
       positionals: {
         id: {
           type: 'string',

@@ -107,7 +107,7 @@ export const seqCommand = defineNoun({
       positionals: { uid: UID },
       options: {
         id: ID,
-        seq: { type: 'string', requiresArg: true, describe: 'Number that was reserved; no other is freed' },
+        seq: { type: 'string', requiresArg: true, describe: 'Settle the reservation only if it holds this number' },
         cancel: {
           type: 'boolean',
           default: false,
@@ -131,7 +131,9 @@ export const seqCommand = defineNoun({
       options: {
         sent: {
           type: 'string',
-          describe: 'When the late message was sent, as in 2026-01-31T12:00:00Z; the verdict is then on that time',
+          describe:
+            'When the late message was sent, as in 2026-01-31T12:00:00Z; ' +
+            'the verdict then explains the delay at that time',
           requiresArg: true,
         },
         after: {
@@ -148,7 +150,7 @@ export const seqCommand = defineNoun({
         },
         'after-token': {
           type: 'string',
-          describe: 'The token of earlier JSON output; its change also ends the wait',
+          describe: "The 'token' from earlier JSON output; the wait also ends when the counter's token changes",
           requiresArg: true,
         },
       },

@@ -18,7 +18,7 @@ export const serveCommand = defineNoun({
     data: { ...TEXT, describe: 'Directory for the data; required without --throwaway', hasVariable: true },
     throwaway: {
       type: 'boolean',
-      describe: 'For tests: create a new cluster at every start, in a temporary directory that the stop deletes',
+      describe: 'For tests: create a new cluster in a temporary directory, and delete it on exit',
     },
     'require-data': {
       type: 'boolean',
@@ -28,14 +28,17 @@ export const serveCommand = defineNoun({
     'jump-rate': {
       ...TEXT,
       default: String(DEFAULT_JUMP_RATE),
-      describe: 'Least numbers to skip per second of a long stop, in case the data is an old copy (0: none)',
+      describe:
+        'After a long stop, counters jump by at least this much per second of the stop, ' +
+        'because the data may be an old copy (0: no jump)',
       hasVariable: true,
     },
     port: {
       ...TEXT,
       default: String(DEFAULT_PORT),
       describe:
-        'gRPC port; +1, +11 and +21 are used on loopback (0, for tests, prints free ports and creates a cluster)',
+        'gRPC port; PORT+1, PORT+11 and PORT+21 are also used, on loopback. For tests, 0 picks free ports, ' +
+        'prints them and creates a cluster',
       hasVariable: true,
     },
     'redis-port': { ...TEXT, describe: 'Redis protocol port (default --port + 8)', hasVariable: true },
@@ -47,7 +50,7 @@ export const serveCommand = defineNoun({
       hasVariable: true,
     },
     host: { ...TEXT, default: '127.0.0.1', describe: 'Address to listen on, such as 0.0.0.0', hasVariable: true },
-    insecure: { type: 'boolean', describe: 'Allow a --host beyond loopback without TLS', hasVariable: true },
+    insecure: { type: 'boolean', describe: 'Allow a non-loopback --host without TLS', hasVariable: true },
     'tls-ca': { ...TEXT, describe: 'CA certificates that verify callers (PEM)', hasVariable: true },
     'tls-cert': { ...TEXT, describe: 'Server certificate (PEM)', hasVariable: true },
     'tls-key': { ...TEXT, describe: 'Private key of the server certificate (PEM)', hasVariable: true },

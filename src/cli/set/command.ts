@@ -49,7 +49,7 @@ export const setCommand = defineNoun({
     }),
     defineCommand({
       usage: 'add <name>',
-      summary: 'Add a running set to the set map, change its seeds, or link it again after a restore',
+      summary: 'Add a running set to the map of all sets, change its addresses there, or link it again after a restore',
       positionals: { name: { type: 'string', demandOption: true, describe: 'Name of the set in the map' } },
       options: {
         seeds: {
@@ -61,17 +61,20 @@ export const setCommand = defineNoun({
         home: {
           type: 'string',
           default: 'main',
-          describe: 'Name for the set at --endpoints, which owns the map (first use only)',
+          describe: 'Name for the home set, which is at --endpoints and keeps the map (needed only the first time)',
           requiresArg: true,
         },
         'abandon-keys': {
           type: 'boolean',
           default: false,
-          describe: 'Add a set that may have counted keys; they continue from their counters in the home set',
+          describe:
+            "Add a set although it may have allocated numbers for keys; those keys then use the home set's counters",
         },
         replaces: {
           type: 'string',
-          describe: 'Cluster ID in the map to replace, if the new cluster cannot prove that it was restored from it',
+          describe:
+            'ID of the cluster in the map that this one replaces; ' +
+            'needed if the new cluster has no record of being restored from it',
           requiresArg: true,
         },
         'dry-run': DRY_RUN,

@@ -74,7 +74,7 @@ export const snapshotCommand = defineNoun({
         bump: {
           type: 'string',
           describe:
-            'Amount to raise every max_seq by, or auto (snapshot age x observed rate x 10, at least age x jump rate)',
+            'Size of the jump of all counters, or auto (snapshot age x observed rate x 10, at least age x jumpRate)',
           requiresArg: true,
         },
         confirm: {
@@ -91,13 +91,14 @@ export const snapshotCommand = defineNoun({
         'ignore-other-histories': {
           type: 'boolean',
           default: false,
-          describe: 'Confirm that this snapshot has your counters, although its directory holds another history',
+          describe:
+            'Confirm that this is the right snapshot, although its directory also holds snapshots of another history',
         },
         'member-of': {
           type: 'string',
           describe:
-            'Name of the home set, if this set belongs to its set map; ' +
-            'retires the key slots that an old snapshot still has',
+            'Name of the home set, if the restored set is linked to one; ' +
+            'disables the key slots that an old snapshot may still have',
           requiresArg: true,
         },
         output: CONNECTION_OPTIONS.output,
@@ -107,11 +108,11 @@ export const snapshotCommand = defineNoun({
         '$0 snapshot restore seq.snap --hosts a,b,c --out nodes --release release.tgz --bump auto':
           'Write a bundle for each of three machines',
         '$0 snapshot restore seq.snap --config store-1.yaml --data-dir ./restored --bump 50000000':
-          'Restore any layout, with an explicit bump',
+          'Restore any layout, with a jump of a given size',
       },
       epilogue:
         'Permanently stop all processes of the old cluster first. ' +
-        'A --config must have a new cluster ID and the old geometry.',
+        'A --config needs a new cluster ID and the old geometry.',
       isConfirmedById: true,
       async run(args, streams) {
         const what = { file: args.file, to: parseDestination(args), bump: args.bump };
@@ -178,7 +179,9 @@ export const snapshotCommand = defineNoun({
     }),
     defineCommand({
       usage: 'list <dir>',
-      summary: 'List and verify scheduled snapshots (exit code 4 if none is valid and recent, or histories differ)',
+      summary:
+        'List and verify scheduled snapshots (exit code 4 if none is valid and recent, ' +
+        'or they are of different histories)',
       positionals: { dir: { type: 'string', demandOption: true, describe: 'Snapshot directory' } },
       options: {
         'max-age': { type: 'string', describe: 'Maximum age of the newest valid snapshot', requiresArg: true },

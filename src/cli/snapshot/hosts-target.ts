@@ -89,7 +89,7 @@ export async function hostsTarget(
     ...stores.map((store) => `  ${folderOf(store)}`),
     args.isRehearsal
       ? 'install.sh refuses a machine of the real cluster; never give applications the addresses of a rehearsal'
-      : 'begin with the machines that still have data, where install.sh checks the bump',
+      : 'begin with the machines that still have data, where install.sh checks the size of the jump',
     'once the cluster runs, delete restore-*/data in each bundle: installing that data again would repeat numbers',
   ];
   const isRelated = successor !== undefined || earlierIds.some((id) => idsOf(state).includes(id));
@@ -101,7 +101,7 @@ export async function hostsTarget(
     warnings: bundleTokenWarnings(tokens, []),
     successorId: successor?.cluster,
     oldDataDirs: successor ? [join(successor.bundle, `restore-${successor.cluster}`, 'data')] : [],
-    laterCheck: 'install.sh will compare the bump with the data of each machine',
+    laterCheck: 'install.sh will compare the jump with the data of each machine',
     replaced,
     write,
     nextSteps,

@@ -17,7 +17,7 @@ import type { ReplacedCluster } from './target.ts';
 
 /** What can go wrong if a bump is not compared with the whole of the old data. */
 export const UNCHECKED_RISK =
-  'numbers repeat if an import, an advance or a restore since the snapshot exceeds the bump; if so, pass --bump N';
+  'numbers repeat if an import, an advance or a restore since the snapshot exceeds the jump; if so, pass --bump N';
 
 /** What a data directory has told about the bump. */
 export interface DataComparison {
@@ -43,7 +43,7 @@ export async function inspectReplaced(dataDir: string, snapshot: StoreState): Pr
   const neededBump = highest(needsOf(state.sections.entries(), isRelated ? snapshot : undefined));
   return {
     cluster: { clusterId: state.cluster.clusterId, isRelated, neededBump, generation: state.version.generation },
-    report: `compared with the data in ${dataDir}, which needs a bump of at least ${neededBump}`,
+    report: `compared with the data in ${dataDir}, which needs a jump of at least ${neededBump}`,
   };
 }
 
@@ -60,7 +60,7 @@ async function inspectDamaged(dataDir: string, snapshot: StoreState): Promise<Da
   const leastBump = highest(needs.filter((needed) => needed <= BUMP_MAX));
   const leftOut =
     highest(needs) > BUMP_MAX ? `, apart from counters that need more than the maximum of ${BUMP_MAX}` : '';
-  const shown = leastBump > 0n ? `needs a bump of at least ${leastBump}` : 'has nothing newer than the snapshot';
+  const shown = leastBump > 0n ? `needs a jump of at least ${leastBump}` : 'has nothing newer than the snapshot';
   const report =
     `warning: the data in ${dataDir} is damaged, and what could still be read ${shown}${leftOut}; ` +
     `the rest is unknown, so ${UNCHECKED_RISK}`;
@@ -82,7 +82,7 @@ export async function inspectSaved(
   const leastBump = highest(needs.filter((needed) => needed <= BUMP_MAX));
   return {
     leastBump,
-    report: `the counters that the node saved at its last stop need a bump of at least ${leastBump}`,
+    report: `the counters that the node saved at its last stop need a jump of at least ${leastBump}`,
   };
 }
 
@@ -126,7 +126,7 @@ function withRoom<Value>(dataDir: string, read: (beside: string) => Promise<Valu
       .catch((error: unknown) => {
         if (!hasCode(error, 'ENOSPC', 'EDQUOT')) return new Error(messageOf(error));
         throw new RefusedError(
-          `cannot check the bump against ${dataDir}: ${messageOf(error)}; free space, or set TMPDIR`,
+          `cannot check the jump against ${dataDir}: ${messageOf(error)}; free space, or set TMPDIR`,
         );
       })
   );

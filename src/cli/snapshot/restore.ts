@@ -39,7 +39,11 @@ interface Comparison {
   readonly reports: readonly string[];
 }
 
-const REHEARSED: Comparison = { replaced: [], leastBump: 0n, reports: ['a rehearsal compares its bump with no data'] };
+const REHEARSED: Comparison = {
+  replaced: [],
+  leastBump: 0n,
+  reports: ['a rehearsal does not compare its jump with any old data'],
+};
 
 export interface RestoreArgs {
   readonly file: string;
@@ -71,7 +75,7 @@ export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promi
   if (args.bump === undefined) {
     throw new RefusedError(
       'nothing was done: numbers that were allocated since the snapshot would be repeated; ' +
-        'use --bump auto to raise every section above them, or --bump N to choose the amount',
+        'use --bump auto to make every counter jump above them, or --bump N to choose the size of the jump',
     );
   }
   const given = args.bump === 'auto' ? undefined : parseBump(args.bump);
@@ -87,7 +91,7 @@ export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promi
   const asked = given ?? requireEstimate(estimate).bump;
   if (asked > BUMP_MAX)
     throw new RefusedError(
-      `nothing was done: the bump would be ${asked}, but the maximum is ${BUMP_MAX}; give --bump N`,
+      `nothing was done: the jump would be ${asked}, but the maximum is ${BUMP_MAX}; give --bump N`,
     );
   const otherHistories = await folderWarnings(file, replica.state);
   if (otherHistories.length > 0 && !args.isRehearsal && args.ignoresOtherHistories !== true)
@@ -104,7 +108,8 @@ export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promi
   if (successorId !== undefined) {
     const risk =
       `cluster ${successorId} was restored after this snapshot was taken; use a snapshot of that cluster, ` +
-      'or a --bump N above its bump plus all numbers that it allocated, and then restart the clients';
+      'or a --bump N above the jump of that restore plus all numbers that it allocated, ' +
+      'and then restart the clients';
     if (given === undefined) throw new RefusedError(`nothing was done: ${risk}`);
     voices.output.talk(`warning: ${risk}`);
   }
@@ -112,17 +117,17 @@ export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promi
   const mismatch = replaced[0] && checkRelated(replaced[0], { bump: asked, isAuto: given === undefined });
   const bump = sufficientBump(leastBump > asked ? leastBump : asked, replaced, replica.state);
   if (bump > asked)
-    voices.output.talk(`the bump is increased from ${asked} to ${bump}, to continue above the data that is replaced`);
+    voices.output.talk(`the jump is increased from ${asked} to ${bump}, to continue above the data that is replaced`);
   else voices.output.talk(explainBump(estimate, bump));
   if (mismatch !== undefined) voices.output.talk(`warning: ${mismatch}`);
   if (passesInt32(replica.state, { from: 0n, to: bump }))
-    voices.output.talk('warning: this bump takes counters past 2^31, which a 32-bit column cannot store');
+    voices.output.talk('warning: this jump takes counters past 2^31, which a 32-bit column cannot store');
   const importedPercent = given === undefined ? estimate?.importedPercent : undefined;
   const { size } = replica.state.imports;
   if (importedPercent !== undefined && size > 0)
     voices.output.talk(
-      'imports do not count as traffic; ' +
-        `the sections that they lifted (${size}) also rise by ${importedPercent}% of that lift`,
+      `imports do not count as traffic; the sections that they advanced (${size}) also jump by ` +
+        `${importedPercent}% of that advance`,
     );
   for (const report of reports) voices.output.talk(report);
   // Without a config the new id is random, so a script could not know it.
@@ -195,7 +200,7 @@ async function findReplaced(target: RestoreTarget, state: StoreState): Promise<C
   const used = [current, ...older.filter((one) => one?.cluster?.isRelated !== false)].filter(
     (one) => one !== undefined,
   );
-  const none = `the bump was compared with no old data, because no store is here, so ${UNCHECKED_RISK}`;
+  const none = `the jump was compared with no old data, because no store is here, so ${UNCHECKED_RISK}`;
   const reports = used.length > 0 ? used.map(({ report }) => report) : [laterCheck ? none : `warning: ${none}`];
   // Intact data covers the saved counters.
   const isUnchecked = current?.cluster === undefined && target.replaced !== undefined && savedCounters !== undefined;
@@ -225,7 +230,7 @@ function checkRelated(
 /** Increases a bump until no replaced number repeats. Throws RefusedError if the operator must decide that. */
 function sufficientBump(asked: bigint, replaced: readonly ReplacedCluster[], state: StoreState): bigint {
   const bump = replaced.reduce((most, { neededBump = 0n }) => (neededBump > most ? neededBump : most), asked);
-  const needs = `nothing was done: the data that is replaced needs a bump of ${bump}`;
+  const needs = `nothing was done: the data that is replaced needs a jump of ${bump}`;
   if (bump > BUMP_MAX)
     throw new RefusedError(`${needs}, but the maximum is ${BUMP_MAX}; move it elsewhere, restore, and import again`);
   if (passesInt32(state, { from: asked, to: bump }))
@@ -252,7 +257,8 @@ function noticesOf({ cluster }: StoreState, { isRehearsal, memberOf, to }: Resto
   if (isRehearsal)
     return [...notices, 'a rehearsal has no set map: it serves only its own counters and never calls another set'];
   notices.push(
-    'if you have restored since this snapshot, numbers repeat unless this bump exceeds that one plus the numbers since',
+    'if you have restored since this snapshot, ' +
+      'numbers repeat unless this jump exceeds the jump of that restore plus the numbers allocated since',
     'no snapshot covers a later import: ' +
       'if you imported counters after this one, import them again before the writers start',
   );
@@ -340,7 +346,7 @@ function requireEstimate(estimate: BumpEstimate | undefined): BumpEstimate {
 
 function explainBump(estimate: BumpEstimate | undefined, bump: bigint): string {
   if (estimate === undefined)
-    return `bump: ${bump}, as given; by the clock of this machine the snapshot is dated in the future`;
+    return `jump: ${bump}, as given; by the clock of this machine the snapshot is dated in the future`;
   const { ageMs, observedPerSecond, meanPerSecond, safetyFactor, byRate, least, jumpRate, byAge } = estimate;
   const seen = observedPerSecond === undefined ? 'no peak was recorded' : `${observedPerSecond} observed at most`;
   const lines = [
@@ -348,7 +354,7 @@ function explainBump(estimate: BumpEstimate | undefined, bump: bigint): string {
       `numbers per second in the busiest section: ${seen}, ${meanPerSecond} on average`,
     `age x rate x ${safetyFactor} = ${byRate}; age x ${jumpRate}, the rate of a jump = ${byAge}`,
     `added to the larger of them: one window of a section = ${least}`,
-    `bump: ${bump}${bump === estimate.bump ? '' : `, as given; auto would be ${estimate.bump}`}`,
+    `jump: ${bump}${bump === estimate.bump ? '' : `, as given; auto would be ${estimate.bump}`}`,
   ];
   return lines.join('\n');
 }
@@ -367,9 +373,8 @@ function warningOf(restore: {
     );
   return [
     `RESTORE of cluster ${header.clusterId}, as it was at index ${header.index}, as the new cluster ${clusterId}.`,
-    `  Every section is raised by ${bump}: ` +
-      'no section of the old cluster may have grown by that much since the snapshot.',
-    '  The estimate excludes imports, advances and restores since the snapshot: add them to the bump (--bump N), ' +
+    `  Every section jumps by ${bump}: no section of the old cluster may have grown by that much since the snapshot.`,
+    '  The estimate excludes imports, advances and restores since the snapshot: add them to the jump (--bump N), ' +
       'unless this restore replaces readable data that has them',
     '  Every store and every AllocSvr of the old cluster must be STOPPED PERMANENTLY: ' +
       'two clusters would allocate the same numbers',

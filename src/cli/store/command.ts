@@ -48,7 +48,9 @@ export const storeCommand = defineNoun({
         },
         bump: {
           type: 'string',
-          describe: 'Amount to raise every max_seq by; must exceed what the old cluster may have issued since',
+          describe:
+            'Size of the jump of all counters; must exceed the numbers that the old cluster may have issued ' +
+            'without this store',
           requiresArg: true,
         },
         confirm: {
@@ -169,7 +171,7 @@ function warningOf({ name, cluster, dataDir }: StoreConfig): string {
     `FORCED RECOVERY of cluster ${cluster} from the data of ${name} alone (${dataDir}).`,
     `  What ${name} does not have is LOST: every raise and every move that the other stores committed without it.`,
     '  Numbers that were allocated under such a raise would be REPEATED, ' +
-      'unless the bump (--bump N) lifts every section above them.',
+      'unless the jump (--bump N) takes every section above them.',
     '  Every store and every AllocSvr of the old cluster must be STOPPED PERMANENTLY, ' +
       'and none may ever be started on its old data:',
     '  two clusters would allocate the same numbers. Do it only when the majority is lost and cannot be brought back',

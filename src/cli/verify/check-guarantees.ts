@@ -43,7 +43,9 @@ export const guaranteesCommand = defineCommand({
     },
     history: {
       type: 'string',
-      describe: 'New file for the history (default history-TIME.jsonl); the timeline goes beside it, as FILE.html',
+      describe:
+        'New file for the recording of the calls (default history-TIME.jsonl); a timeline is written beside it, ' +
+        'as FILE.html',
       requiresArg: true,
     },
     strict: { type: 'boolean', default: false, describe: 'Confirm ownership with a quorum for each call' },

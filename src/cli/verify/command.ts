@@ -19,7 +19,7 @@ export const verifyCommand = defineNoun({
     history: {
       type: 'string',
       demandOption: true,
-      describe: 'History file in JSON Lines (see docs/history-format.md)',
+      describe: 'The recording, in JSON Lines (see docs/history-format.md)',
       requiresArg: true,
     },
     timeline: {

@@ -35,10 +35,10 @@ const HISTORY_DEFAULT = 50;
 const HISTORY_MAX = 500;
 const REASON_MAX = 200;
 const BUMP_NEEDED =
-  'this cluster was restored or recovered, or its history no longer rules that out, ' +
+  'this cluster was restored or recovered, or its records no longer rule that out, ' +
   'so keys may have had numbers that it does not know of: ' +
-  "run 'seqctl keys enable --bump N' with N above every number " +
-  'that any key may have had (1 if keys were never enabled)';
+  "run 'seqctl keys enable --bump N' with N above every number that any key may have had (1 if keys were never " +
+  'enabled)';
 
 export interface PlacementParts {
   readonly node: StoreNode;
@@ -329,7 +329,7 @@ class PlacementHandlers {
   }: wire.EnableKeysRequest): Promise<wire.EnableKeysResponse> {
     const { node } = this.#parts;
     const keySlots = drawKeySlots(slotCount === 0 ? DEFAULT_KEY_SLOT_COUNT : slotCount, node.random);
-    if (bump > KEY_BUMP_MAX) throw invalid(`a bump must be at most ${KEY_BUMP_MAX}, got ${bump}`);
+    if (bump > KEY_BUMP_MAX) throw invalid(`bump must be at most ${KEY_BUMP_MAX}, got ${bump}`);
     await node.confirmLeadership();
     const cluster = this.#cluster;
     const served = servedKeySlotsOf(cluster);

@@ -120,7 +120,7 @@ async function recover(opened: OpenedStorage, identity: Identity, options: Recov
   const sectionsLifted = replica.amend(at, (state) => {
     const sectionCount = recoverState(state, { generation: newGeneration, bump, member });
     // A jump may follow at once, and would otherwise hide the recovery.
-    const reason = `forced on ${member.name}, lifted by ${bump}`;
+    const reason = `forced on ${member.name}, with a jump of ${bump}`;
     recordAudit(state, { kind: 'recover', reason, atMs: Math.round(options.wallMs), term: at.term, sectionCount });
     return sectionCount;
   });

@@ -161,7 +161,7 @@ function rewriteState(options: StateOptions, dataDirs: readonly DataDir[]) {
       wallMs,
     });
     if (options.allocs !== undefined) keepAllocs(state, options.allocs);
-    const reason = `from a snapshot of cluster ${old.clusterId} at index ${at.index}, lifted by ${bump}`;
+    const reason = `from a snapshot of cluster ${old.clusterId} at index ${at.index}, with a jump of ${bump}`;
     recordAudit(state, {
       kind: 'restore',
       reason,

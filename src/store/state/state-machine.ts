@@ -577,7 +577,7 @@ function refuseRaise(
     if (to > SEQ_MAX) return refuse('OUT_OF_RANGE', `maxSeq must be at most ${SEQ_MAX}, got ${to}`);
     const delta = to - ceilingOf(section, slot);
     if (delta > RAISE_DELTA_MAX)
-      return refuse('INVALID_ARGUMENT', `a raise must lift by at most ${RAISE_DELTA_MAX}, got ${delta}`);
+      return refuse('INVALID_ARGUMENT', `a raise must add at most ${RAISE_DELTA_MAX}, got ${delta}`);
   }
   return undefined;
 }

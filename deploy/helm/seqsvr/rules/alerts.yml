@@ -12,7 +12,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Prometheus has no target {{ $labels.job }}
-          description: No alert of this file can fire for what is not scraped.
+          description: The other alerts cannot fire for nodes that Prometheus does not scrape.
           runbook_url: docs/runbooks.md#seqsvrnotscraped
 
       # Service discovery drops the target of a deleted pod, so `up` disappears instead of turning 0. Only history knows
@@ -36,7 +36,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: No store of set '{{ $labels.set }}' knows a leader
-          description: Leases cannot be renewed and max_seq cannot be raised. Numbers stop when leases end.
+          description: The AllocSvrs cannot renew their leases, and stop serving when those expire.
           runbook_url: docs/runbooks.md#seqsvrnoleader
 
       # The stores' own member count includes those whose targets have vanished.
@@ -49,8 +49,8 @@ groups:
         annotations:
           summary: Only {{ $value }} stores of set '{{ $labels.set }}' can be reached, fewer than a majority
           description: >-
-            No leader without a majority. If 'seqctl cluster status' says healthy, check the certificate and network of
-            Prometheus.
+            The stores need a majority to elect a leader. If 'seqctl cluster status' says healthy, check the certificate
+            and network of Prometheus.
           runbook_url: docs/runbooks.md#seqsvrinsufficientstores
 
       - alert: SeqsvrStoreDown
@@ -59,7 +59,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: StoreSvr {{ $labels.instance }} cannot be scraped
-          description: A set of three stores goes on with two, and stops with one.
+          description: A set of three stores keeps serving with two, but stops if another one fails.
           runbook_url: docs/runbooks.md#seqsvrstoredown
 
       - alert: SeqsvrLoneStore
@@ -86,7 +86,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The leader of set '{{ $labels.set }}' changed {{ $value | humanize }} times in 15 minutes
-          description: Each change holds raises up for about one election.
+          description: During each election, the AllocSvrs cannot raise ceilings, so calls may wait.
           runbook_url: docs/runbooks.md#seqsvrleaderchurn
 
       - alert: SeqsvrStoreTrails
@@ -96,8 +96,8 @@ groups:
         annotations:
           summary: StoreSvr {{ $labels.instance }} is {{ $value | humanize }} entries behind
           description: >-
-            More than stays in the log (keepLogEntries), so it needs a snapshot, and does not help when another store is
-            lost.
+            The log keeps fewer entries (keepLogEntries), so this store needs a snapshot. Until it has caught up, it
+            cannot stand in for a store that fails.
           runbook_url: docs/runbooks.md#seqsvrstoretrails
 
       - alert: SeqsvrPeersRefused
@@ -106,7 +106,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: StoreSvr {{ $labels.instance }} refuses a peer ({{ $labels.reason }})
-          description: A store of another cluster, with another data directory, or something that is not a store.
+          description: The peer belongs to another cluster, has another data directory than before, or is not a store.
           runbook_url: docs/runbooks.md#seqsvrpeersrefused
 
       - alert: SeqsvrFsyncSlow
@@ -116,7 +116,8 @@ groups:
         annotations:
           summary: Synced writes of {{ $labels.instance }} take {{ $value | humanizeDuration }} (p99)
           description: >-
-            Each raise waits for one on a majority of the stores. At the length of an election the leader hands over.
+            Raising a ceiling needs such a write on a majority of the stores. If its writes take longer than the
+            election timeout, a leader transfers its leadership.
           runbook_url: docs/runbooks.md#seqsvrfsyncslow
 
       - alert: SeqsvrFsyncStalled
@@ -126,7 +127,7 @@ groups:
         annotations:
           summary: >-
             Synced writes of {{ $labels.instance }} take {{ $value | humanizeDuration }} (p99), as long as an election
-          description: Raises and elections are slow. Beyond 1 s for each fsync, calls may fail.
+          description: Elections and raising ceilings are slow. If an fsync takes over 1 s, calls may fail.
           runbook_url: docs/runbooks.md#seqsvrfsyncslow
 
       - alert: SeqsvrMemberSilent
@@ -135,7 +136,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The leader of set '{{ $labels.set }}' does not hear {{ $value }} of the stores
-          description: They do not count for the majority, whatever their own scrapes say.
+          description: Those stores do not count for the majority, even if Prometheus can scrape them.
           runbook_url: docs/runbooks.md#seqsvrmembersilent
 
       # The window bridges a change of leader. A member that is down also raises SeqsvrMemberSilent.
@@ -166,7 +167,8 @@ groups:
             Heartbeats of {{ $labels.instance }} to {{ $labels.peer }} are answered after
             {{ $value | humanizeDuration }} (p99)
           description: >-
-            Raises and lease renewals wait for a majority. At the length of an election the member deposes its leader.
+            Raising a ceiling and renewing a lease both wait for a majority of the stores. If the delay reaches the
+            election timeout, the member may start an election.
           runbook_url: docs/runbooks.md#seqsvrpeerfar
 
       - alert: SeqsvrProposalsFail
@@ -178,7 +180,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: More than 1 % of the proposals of set '{{ $labels.set }}' fail
-          description: Raises, registrations and decisions are tried again, and come late.
+          description: Writes to the Raft log are retried, which delays raising ceilings and assigning sections.
           runbook_url: docs/runbooks.md#seqsvrproposalsfail
 
       - alert: SeqsvrStoreQuarantined
@@ -197,7 +199,8 @@ groups:
         annotations:
           summary: Replicas of {{ $labels.instance }} held different states after the same entry
           description: >-
-            Faulty memory, a faulty disk or a bug. Keep all data; 'seqctl endpoint hash' finds the store that differs.
+            The cause is faulty memory, a faulty disk or a bug. Keep all data; 'seqctl endpoint hash' finds the store
+            that differs.
           runbook_url: docs/runbooks.md#seqsvrstatediffers
 
       - alert: SeqsvrDataDeleted
@@ -215,7 +218,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: A write of {{ $labels.instance }} took longer than an election
-          description: If it was the leader and other stores are faster, it has handed over.
+          description: If this store was the leader and others are faster, it has transferred its leadership.
           runbook_url: docs/runbooks.md#seqsvrfsyncslow
 
       - alert: SeqsvrDiskLow
@@ -268,7 +271,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: AllocSvr {{ $labels.instance }} cannot be scraped
-          description: Others serve its sections, each with more to do.
+          description: If it is down, the other AllocSvrs serve its sections and carry more load.
           runbook_url: docs/runbooks.md#seqsvrallocdown
 
       # The stores count an AllocSvr that stopped cleanly as draining, and one that crashed as joined.
@@ -299,7 +302,7 @@ groups:
         labels: { severity: info }
         annotations:
           summary: Sections came to {{ $labels.instance }} without their counters
-          description: Their uids jumped to the former owner's highest number. Numbers stay unique and growing.
+          description: Each counter jumped to its section's highest number. Numbers are still unique and growing.
           runbook_url: docs/runbooks.md#seqsvrcountersjumped
 
       - alert: SeqsvrVersionsDiffer
@@ -340,7 +343,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: No gateway of set '{{ $labels.set }}' serves
-          description: They are down, have vanished, or cannot reach the cluster. Every call through a gateway fails.
+          description: The gateways are down, are gone, or cannot reach the cluster. Every call through them fails.
           runbook_url: docs/runbooks.md#seqsvrnogateway
 
       - alert: SeqsvrGatewayDown
@@ -370,7 +373,8 @@ groups:
         annotations:
           summary: A client at {{ $labels.instance }} got a number that breaks the promised order
           description: >-
-            A number twice, or one that is not above an earlier one. Applications may have stored wrong orders.
+            The client got a number twice, or one that is not above an earlier one. Applications may have stored records
+            in the wrong order.
           runbook_url: docs/runbooks.md#seqsvrmonotonicityviolation
 
       - alert: SeqsvrLeaseNearEnd
@@ -381,7 +385,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The lease of {{ $labels.instance }} was never above half of what it usually is for 2 minutes
-          description: Renewals are late. When the lease ends it stops serving.
+          description: Renewals of the lease are late. The AllocSvr stops serving if the lease expires.
           runbook_url: docs/runbooks.md#seqsvrleasenearend
 
       - alert: SeqsvrLeaseLost
@@ -390,7 +394,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: AllocSvr {{ $labels.instance }} lost its lease
-          description: It handed nothing out until it had another one. Calls waited or failed.
+          description: The AllocSvr allocated no numbers until it had a new lease. Calls waited or failed.
           runbook_url: docs/runbooks.md#seqsvrleaselost
 
       - alert: SeqsvrRenewalsFail
@@ -409,7 +413,8 @@ groups:
         annotations:
           summary: A clock of {{ $labels.instance }} jumped {{ $value | humanize }} times in an hour
           description: >-
-            Leases depend on clock rates. Each jump costs one renewal; a clock that keeps jumping is not to be trusted.
+            After each step of its clock, an AllocSvr pauses until it has renewed its lease. Repair the clock, because
+            leases depend on it.
           runbook_url: docs/runbooks.md#seqsvrclockjumps
 
       - alert: SeqsvrEventLoopLag
@@ -418,7 +423,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The event loop of {{ $labels.instance }} is {{ $value | humanizeDuration }} late (p99)
-          description: At the length of the lease margin an AllocSvr asks for a fresh lease before it goes on.
+          description: >-
+            Calls and lease renewals wait for the event loop. An AllocSvr stops serving if the delay outlasts its lease.
           runbook_url: docs/runbooks.md#seqsvreventlooplag
 
   - name: seqsvr-load
@@ -430,7 +436,9 @@ groups:
         annotations:
           summary: >-
             {{ $value | humanizePercentage }} of the calls of {{ $labels.instance }} wait for a raise of max_seq
-          description: The early sign of trouble. Windows end before the next raise is committed.
+          description: >-
+            Counters reach their ceiling (max_seq) before the stores have committed a higher one. This is an early sign
+            of slow stores.
           runbook_url: docs/runbooks.md#seqsvradvanceblocking
 
       - alert: SeqsvrStableTrails
@@ -449,7 +457,7 @@ groups:
         labels: { severity: info }
         annotations:
           summary: Readers of {{ $labels.instance }} keep waiting for plain numbers
-          description: Somebody calls next or INCR on counters that have readers, who then get each record late.
+          description: A caller uses next or INCR on counters that have readers, so those readers get records late.
           runbook_url: docs/runbooks.md#seqsvrstabletrails
 
       - alert: SeqsvrLateWriters
@@ -469,7 +477,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Raises of {{ $labels.instance }} take {{ $value | humanizeDuration }} (p99)
-          description: A raise is one round to the leading store and one synced write on a majority.
+          description: Raising a ceiling takes one call to the leading store and one fsync on a majority of stores.
           runbook_url: docs/runbooks.md#seqsvradvanceslow
 
       - alert: SeqsvrFramesSlow
@@ -478,7 +486,9 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: One frame of a thousand waits for {{ $value | humanizeDuration }} or longer in {{ $labels.instance }}
-          description: The goal is 3 ms. Calls wait for raises, for sections on the move, or for the processor.
+          description: >-
+            A frame is a batch of calls, and should take under 3 ms. Calls wait for a higher ceiling, for a section that
+            is moving, or for the processor.
           runbook_url: docs/runbooks.md#seqsvrframesslow
 
       - alert: SeqsvrStrictFails
@@ -489,7 +499,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: More than 1 % of the STRICT calls of {{ $labels.instance }} fail
-          description: Their rounds with the stores are not answered.
+          description: The stores do not answer the AllocSvr's requests to confirm that it owns the counters.
           runbook_url: docs/runbooks.md#seqsvrstrictfails
 
       - alert: SeqsvrCallsFail
@@ -503,7 +513,8 @@ groups:
         annotations:
           summary: More than 1 % of the calls that {{ $labels.instance }} handles fail
           description: >-
-            Unknown, Internal, DataLoss or DeadlineExceeded. A redirect to another owner or leader is none of these.
+            The calls end with the gRPC status Unknown, Internal, DataLoss or DeadlineExceeded. Redirects to another
+            owner or leader do not count.
           runbook_url: docs/runbooks.md#seqsvrcallsfail
 
       - alert: SeqsvrCallsFailWidely
@@ -517,7 +528,8 @@ groups:
         annotations:
           summary: More than 5 % of the calls that {{ $labels.instance }} handles fail
           description: >-
-            Unknown, Internal, DataLoss or DeadlineExceeded. A redirect to another owner or leader is none of these.
+            The calls end with the gRPC status Unknown, Internal, DataLoss or DeadlineExceeded. Redirects to another
+            owner or leader do not count.
           runbook_url: docs/runbooks.md#seqsvrcallsfail
 
       - alert: SeqsvrCallsRefused
@@ -556,7 +568,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: '{{ $labels.instance }} cannot use a file ({{ $labels.kind }})'
-          description: It keeps its former certificate or tokens, and would not come back from a restart.
+          description: The node keeps its former certificate or tokens, but would fail to start after a restart.
           runbook_url: docs/runbooks.md#seqsvrfilerefused
 
       - alert: SeqsvrCallerCertificateExpiry
@@ -597,7 +609,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: More than 5 % of the HTTP requests of {{ $labels.instance }} fail
-          description: Their calls to the owners of the uids are not answered in time.
+          description: The node forwards each request to the counter's owner, which does not answer in time.
           runbook_url: docs/runbooks.md#seqsvrhttpfails
 
       # A client retries only a few of its waiting counters, so any lasting rate counts. An AllocSvr that has reached
@@ -610,7 +622,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: '{{ $labels.instance }} has no room for further followers'
-          description: Their devices receive nothing until there is room.
+          description: The node refuses further watches and subscriptions, so their devices receive nothing.
           runbook_url: docs/runbooks.md#seqsvrfollowerswait
 
   - name: seqsvr-backups
@@ -641,7 +653,7 @@ groups:
         labels: { severity: info }
         annotations:
           summary: Backups on {{ $labels.instance }} failed {{ $value | humanize }} times in an hour
-          description: The last good one stays. Each try that fails is made again within a minute.
+          description: The last good snapshot is kept. A failed attempt is repeated within a minute.
           runbook_url: docs/runbooks.md#seqsvrbackuptooold
 
       - alert: SeqsvrBackupOfOtherHistory

@@ -66,10 +66,10 @@ describe('the forecast of an import', () => {
   ] as const) {
     const title =
       `${warnings.length === 0 ? 'does not warn' : `warns about passing ${warnings.join(' and ')}`} ` +
-      `if a crash could lift other counters from ${from} to ${to}`;
+      `if a crash could make other counters jump from ${from} to ${to}`;
     it(title, () => {
       const [first, ...others] = forecastOf([{ lifts: [{ from, to }] }], to);
-      expect(first).to.include(`a crash could lift other counters to about ${to}`);
+      expect(first).to.include(`a crash could make other counters jump to about ${to}`);
       expect(others.map((line) => /^warning: .* past (2\^\d+)/.exec(line)?.[1])).to.deep.equal(warnings);
     });
   }
