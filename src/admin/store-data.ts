@@ -61,7 +61,7 @@ function lostMajorityOf(voters: readonly Voter[]): DataFault | undefined {
       ? { command: 'seqctl snapshot restore FILE --bump auto', why: `${unless} ${seeManual('Stores started empty')}` }
       : {
           command: 'seqsvr store recover --force-new-cluster --config FILE',
-          why: `on the machine of ${survivor.name}, ${unless} ${seeManual('Lost majority')}`,
+          why: `on the machine of ${survivor.name}, ${unless} ${seeManual('Lost majority (quorum loss)')}`,
         };
   return { problem, step };
 }

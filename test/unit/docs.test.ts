@@ -114,7 +114,7 @@ describe('documents', () => {
     const named = addressesIn();
     expect(named).to.include.members([
       'docs/operations/sizing.md',
-      'docs/operations/recovery.md#lost-majority',
+      'docs/operations/recovery.md#lost-majority-quorum-loss',
       'docs/mark.md#a-mark-above-its-counter',
       'docs/late-messages.md#the-service-is-down',
     ]);
