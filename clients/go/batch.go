@@ -1,6 +1,7 @@
 package seqsvr
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"strings"
@@ -19,21 +20,18 @@ const (
 	wordEnd, callEnd = 0xfe, 0xff
 )
 
-// call is one attempt of a command. Its words are nil once its caller has withdrawn it.
-type call struct {
-	words []string
-	// end is when its caller gives up.
-	end time.Time
-}
-
 // batch has the calls that share one SEQ.BATCH. Until it is sealed, the lock of its queue guards it.
 type batch struct {
 	route route
 	lane  lane
 	// ctx is that of the first caller.
-	ctx                  context.Context
-	calls                []call
-	liveCount, sizeBytes int
+	ctx context.Context
+	// end is when the last caller gives up.
+	end time.Time
+	// packed has the words of all calls, and isWithdrawn has an entry for each call.
+	packed      []byte
+	isWithdrawn []bool
+	liveCount   int
 	// isDue says that the batch need not wait for further calls. isSealed says that none may join or leave.
 	isDue, isSealed bool
 
@@ -41,7 +39,7 @@ type batch struct {
 	done, woken chan struct{}
 	slowAt      time.Time
 	slowTimer   *time.Timer
-	// replies is indexed like calls.
+	// replies is indexed like isWithdrawn.
 	replies []any
 	err     error
 }
@@ -52,43 +50,52 @@ func newBatch(ctx context.Context, route route, in lane) *batch {
 	return b
 }
 
-func (it call) sizeBytes() int {
-	size := len(it.words)
-	for _, word := range it.words {
+func packedSizeOf(words []string) int {
+	size := len(words)
+	for _, word := range words {
 		size += len(word)
 	}
 	return size
 }
 
 func (b *batch) hasRoomFor(sizeBytes int) bool {
-	return len(b.calls) < batchCallsMax && b.sizeBytes+sizeBytes <= batchBytesMax
+	return len(b.isWithdrawn) < batchCallsMax && len(b.packed)+sizeBytes <= batchBytesMax
 }
 
-// command packs the calls of a sealed batch.
+// add returns the place of the call. It copies the words, so that they can stay on their caller's stack.
+func (b *batch) add(words []string, end time.Time) (at int) {
+	for _, word := range words {
+		b.packed = append(append(b.packed, word...), wordEnd)
+	}
+	b.packed[len(b.packed)-1] = callEnd
+	if end.After(b.end) {
+		b.end = end
+	}
+	b.isWithdrawn, b.liveCount = append(b.isWithdrawn, false), b.liveCount+1
+	return len(b.isWithdrawn) - 1
+}
+
+// command has the calls of a sealed batch that were not withdrawn.
 func (b *batch) command(ctx context.Context) *redis.Cmd {
-	packed := make([]byte, 0, b.sizeBytes)
-	for _, it := range b.calls {
-		for _, word := range it.words {
-			packed = append(append(packed, word...), wordEnd)
-		}
-		if it.words != nil {
-			packed[len(packed)-1] = callEnd
+	if b.liveCount == len(b.isWithdrawn) {
+		return redis.NewCmd(ctx, "SEQ.BATCH", b.packed)
+	}
+	calls := bytes.SplitAfter(b.packed, []byte{callEnd})
+	var live []byte
+	for at, isWithdrawn := range b.isWithdrawn {
+		if !isWithdrawn {
+			live = append(live, calls[at]...)
 		}
 	}
-	return redis.NewCmd(ctx, "SEQ.BATCH", packed)
+	return redis.NewCmd(ctx, "SEQ.BATCH", live)
 }
 
 // context returns the context for go-redis and its hooks. That of a lone call has the caller's values and ends with it.
 // No caller can cancel a shared one.
 func (b *batch) context() context.Context {
-	patient := patientContext{Context: b.ctx}
-	if len(b.calls) > 1 {
+	patient := patientContext{b.ctx, b.end}
+	if len(b.isWithdrawn) > 1 {
 		patient.Context = context.Background()
-	}
-	for _, it := range b.calls {
-		if it.end.After(patient.end) {
-			patient.end = it.end
-		}
 	}
 	if deadline, isSet := patient.Context.Deadline(); isSet && deadline.Before(patient.end) {
 		patient.end = deadline
@@ -116,12 +123,12 @@ func (b *batch) finish(reply any, err error) {
 		b.err = err
 	case len(replies) != b.liveCount:
 		b.err = unexpectedReply("SEQ.BATCH", reply)
-	case len(replies) == len(b.calls):
+	case len(replies) == len(b.isWithdrawn):
 		b.replies = replies
 	default:
-		b.replies = make([]any, len(b.calls))
-		for at, it := range b.calls {
-			if it.words != nil {
+		b.replies = make([]any, len(b.isWithdrawn))
+		for at, isWithdrawn := range b.isWithdrawn {
+			if !isWithdrawn {
 				b.replies[at], replies = replies[0], replies[1:]
 			}
 		}

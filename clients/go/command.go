@@ -49,19 +49,14 @@ func (c *Client) number(ctx context.Context, verb string, counter Counter, args 
 	return 0, unexpectedReply(verb, reply)
 }
 
-// do is exchange with the converters of go-redis.
-func (c *Client) do(ctx context.Context, cmd command) *redis.Cmd {
-	return redis.NewCmdResult(c.exchange(ctx, cmd))
-}
-
 // exchange sends a command until it has a final answer. Every command of seqsvr is safe to repeat.
 func (c *Client) exchange(ctx context.Context, cmd command) (any, error) {
-	it := call{cmd.words, time.Now().Add(cmd.limit)}
+	end := time.Now().Add(cmd.limit)
 	var lastErr error
 	var wrongNode wrongNodeTimer
-	hasTime := func() bool { return ctx.Err() == nil && time.Until(it.end) > 0 }
+	hasTime := func() bool { return ctx.Err() == nil && time.Until(end) > 0 }
 	for mayTry := ctx.Err() == nil; mayTry; mayTry = hasTime() {
-		reply, err := c.attempt(ctx, it, cmd.lane())
+		reply, err := c.attempt(ctx, cmd, end)
 		if err == nil || wrongNode.expires(err) || (!isTransient(err) && !isWrongNode(err)) {
 			return reply, err
 		}
@@ -72,7 +67,7 @@ func (c *Client) exchange(ctx context.Context, cmd command) (any, error) {
 		if hasTime() {
 			lastErr = err
 		}
-		sleep(ctx, min(pause, time.Until(it.end)))
+		sleep(ctx, min(pause, time.Until(end)))
 	}
 	switch lastErr = c.nodes.explain(lastErr); {
 	case ctx.Err() == nil:
@@ -97,7 +92,7 @@ func (t *wrongNodeTimer) expires(err error) bool {
 }
 
 // attempt sends a call to the chosen node, and collects it there for as long as the node answers with a receipt.
-func (c *Client) attempt(ctx context.Context, it call, in lane) (any, error) {
+func (c *Client) attempt(ctx context.Context, cmd command, end time.Time) (any, error) {
 	route, err := c.nodes.current(ctx)
 	if err != nil {
 		return nil, err
@@ -106,9 +101,9 @@ func (c *Client) attempt(ctx context.Context, it call, in lane) (any, error) {
 		c.nodes.noteError(route.node, route.err)
 		return nil, route.err
 	}
-	for words, moved := it.words, route.chosen.Done(); ; moved, in = nil, receiptsLane {
-		b, at := route.node.queue.add(ctx, it, route, in)
-		if err := await(ctx, b, at, it.end, moved); err != nil {
+	for words, moved, in := cmd.words, route.chosen.Done(), cmd.lane(); ; moved, in = nil, receiptsLane {
+		b, at := route.node.queue.add(ctx, words, end, route, in)
+		if err := await(ctx, b, at, end, moved); err != nil {
 			return nil, err
 		}
 		if route.usable.Err() != nil {
@@ -120,7 +115,7 @@ func (c *Client) attempt(ctx context.Context, it call, in lane) (any, error) {
 			return reply, err
 		}
 		// The node has answered, so the receipt needs no INFO in advance.
-		it.words, route.err = append([]string{receipt}, words...), nil
+		words, route.err = append([]string{receipt}, cmd.words...), nil
 	}
 }
 
@@ -169,18 +164,18 @@ type sentOnce struct{ *redis.Cmd }
 func (sentOnce) NoRetry() bool { return true }
 
 // deliver sends a command that frees readers, even if ctx is done.
-func (c *Client) deliver(ctx context.Context, cmd command, grace time.Duration) *redis.Cmd {
-	var reply *redis.Cmd
+func (c *Client) deliver(ctx context.Context, cmd command, grace time.Duration) (any, error) {
+	var reply any
+	var err error
 	isDone := detach(ctx, grace, func(ctx context.Context) {
-		reply = c.do(ctx, cmd)
-		if reply.Err() != nil && !isWrongNode(reply.Err()) {
-			warn(fmt.Sprint(cmd.words[0], " failed, so readers may wait for the write timeout"), reply.Err())
+		if reply, err = c.exchange(ctx, cmd); err != nil && !isWrongNode(err) {
+			warn(cmd.words[0]+" failed, so readers may wait for the write timeout", err)
 		}
 	})
 	if !isDone {
-		return redis.NewCmdResult(nil, whyDone(ctx))
+		return nil, whyDone(ctx)
 	}
-	return reply
+	return reply, err
 }
 
 // detach waits for work until grace after the end of ctx, and then leaves it to the background.
@@ -200,6 +195,15 @@ func detach(ctx context.Context, grace time.Duration, work func(context.Context)
 	case <-ctx.Done():
 		return !sleep(working, grace)
 	}
+}
+
+// itemsOf takes the result of a command whose reply is an array.
+func itemsOf(reply any, err error) ([]any, error) {
+	items, isArray := reply.([]any)
+	if err == nil && !isArray {
+		return nil, unexpectedReply("a command", reply)
+	}
+	return items, err
 }
 
 // inParallel starts no further work once ctx is done, and waits for what it has started.

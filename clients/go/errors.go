@@ -143,7 +143,7 @@ type argumentError struct {
 
 // withArgument names the device's argument in an error that came from checking it, or from asking about its counter.
 func withArgument(argument string, err error) error {
-	if Code(err) != "INVALID_ARGUMENT" {
+	if err == nil || Code(err) != "INVALID_ARGUMENT" {
 		return err
 	}
 	return &argumentError{withCode("INVALID_ARGUMENT", err), argument}

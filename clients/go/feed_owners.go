@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-
-	"github.com/redis/go-redis/v9"
 )
 
 // questionsMax limits the counters of one SEQ.STABLE.
@@ -73,18 +71,18 @@ func lowestCursors(questions []question) (lowest []question, indexOf map[Counter
 
 // askTogether asks about different counters of one kind in one command, whose failure is the answer to each.
 func (o *owners) askTogether(ctx context.Context, questions []question) []answer {
-	words := make([]string, 0, 4+3*len(questions))
-	words = append(words, "SEQ.STABLE", "EARLY", "WITHRECENT", questions[0].counter.kind)
+	// This capacity keeps the words of a single question off the heap.
+	words := append(make([]string, 0, 7), "SEQ.STABLE", "EARLY", "WITHRECENT", questions[0].counter.kind)
 	for _, q := range questions {
 		words = append(words, q.counter.name, decimal(q.cursor), "0")
 	}
-	return parseAnswers(o.client.do(ctx, command{words: words, limit: resendFor}), questions)
+	rows, err := itemsOf(o.client.exchange(ctx, command{words, resendFor}))
+	return parseAnswers(rows, err, questions)
 }
 
 // parseAnswers relies on the order of the rows, which is that of the questions. No owner holds the token 0, so with
 // EARLY, a counter without a row stands at its cursor, unless its owner is down.
-func parseAnswers(reply *redis.Cmd, questions []question) []answer {
-	rows, err := reply.Slice()
+func parseAnswers(rows []any, err error, questions []question) []answer {
 	answers := make([]answer, len(questions))
 	for at, q := range questions {
 		it := answer{stability{upTo: q.cursor, latest: q.cursor}, err}

@@ -2,6 +2,8 @@ package seqsvr
 
 import (
 	"cmp"
+	"encoding/binary"
+	"encoding/hex"
 	"fmt"
 	"hash/crc32"
 	"math"
@@ -69,7 +71,7 @@ type skip struct {
 
 // checksumOf returns eight hexadecimal digits that are the same in all libraries.
 func checksumOf(id reflect.Value) string {
-	return fmt.Sprintf("%08x", crc32.ChecksumIEEE(bytesOfID(id)))
+	return hex.EncodeToString(binary.BigEndian.AppendUint32(nil, crc32.ChecksumIEEE(bytesOfID(id))))
 }
 
 func bytesOfID(id reflect.Value) []byte {
@@ -98,7 +100,11 @@ func parseDevicePosition(given any, checksum string, isEarly bool) (position, er
 }
 
 func parsePosition(given any) (position, error) {
-	text := cmp.Or(fmt.Sprint(given), "0")
+	text, isText := given.(string)
+	if !isText {
+		text = fmt.Sprint(given)
+	}
+	text = cmp.Or(text, "0")
 	if strings.HasSuffix(text, "~v") {
 		text = vouchedText.ReplaceAllString(text, "$1")
 	}
@@ -118,6 +124,12 @@ func parsePosition(given any) (position, error) {
 }
 
 func parseResume(text string) (found position, isValid bool) {
+	// An idle device has only a cursor and a checksum, and the regular expression would be much of its poll's cost.
+	digits, checksum, hasChecksum := strings.Cut(text[1:], "~")
+	isChecksum := len(checksum) == 8 && strings.Trim(checksum, "0123456789abcdef") == ""
+	if cursor, isNumber := parseNumber(digits); isNumber && hasChecksum == isChecksum {
+		return position{cursor: cursor, checksum: checksum, resume: text}, true
+	}
 	parts := resumeText.FindStringSubmatch(text)
 	if parts == nil || strings.Count(text, ".") > resumeRangesMax {
 		return position{}, false
@@ -145,7 +157,7 @@ func parseResume(text string) (found position, isValid bool) {
 
 // resumeOf takes at most sentRowsMax early numbers, all above the cursor, in ascending order.
 func resumeOf(at position) string {
-	text, before := fmt.Append(nil, "r", at.cursor), at.cursor
+	text, before := strconv.AppendInt(append(make([]byte, 0, 32), 'r'), at.cursor, 10), at.cursor
 	for _, it := range at.early[:min(len(at.early), resumeRangesMax)] {
 		text = fmt.Appendf(text, ".%d-%d", it.first-before-1, it.last-it.first+1)
 		before = it.last

@@ -34,8 +34,8 @@ type laneState struct {
 	waiting []*batch
 	// newest may take further calls, unless it is sealed.
 	newest *batch
-	// lastCount is the size of the last sealed batch, and so the likely one of the next.
-	lastCount int
+	// These are the sizes of the last sealed batch, and so the likely ones of the next.
+	lastCount, lastBytes int
 	// busyCount counts the batches that have a sender.
 	busyCount, busyMax int
 }
@@ -64,32 +64,34 @@ func newSendQueue(sendersMax int, startSender func(*batch)) *sendQueue {
 }
 
 // add puts a call into a batch that has not been sent, and returns its place.
-func (q *sendQueue) add(ctx context.Context, it call, route route, in lane) (b *batch, at int) {
-	sizeBytes := it.sizeBytes()
+func (q *sendQueue) add(ctx context.Context, words []string, end time.Time, route route, in lane) (*batch, int) {
+	sizeBytes := packedSizeOf(words)
 	q.lock.Lock()
 	defer q.lock.Unlock()
 	state := &q.states[in]
+	b := state.newest
 	// A batch keeps to one route, because that decides how its connection is checked.
-	if b = state.newest; b == nil || b.route != route || !b.hasRoomFor(sizeBytes) {
+	if b == nil || b.route != route || !b.hasRoomFor(sizeBytes) {
 		if b != nil {
 			b.isDue = true
 		}
 		b = newBatch(ctx, route, in)
-		b.calls = make([]call, 0, state.lastCount)
+		b.packed, b.isWithdrawn = make([]byte, 0, max(sizeBytes, state.lastBytes)), make([]bool, 0, state.lastCount)
 		state.newest, state.waiting = b, append(state.waiting, b)
 		if q.dispatch(); len(state.waiting) > 0 {
-			time.AfterFunc(gatherFor, func() { q.endGathering(b) })
+			q.endGatheringLater(b)
 		}
 	}
-	b.calls, b.liveCount, b.sizeBytes = append(b.calls, it), b.liveCount+1, b.sizeBytes+sizeBytes
-	return b, len(b.calls) - 1
+	return b, b.add(words, end)
 }
 
-func (q *sendQueue) endGathering(b *batch) {
-	q.lock.Lock()
-	defer q.lock.Unlock()
-	b.isDue = true
-	q.dispatch()
+func (q *sendQueue) endGatheringLater(b *batch) {
+	time.AfterFunc(gatherFor, func() {
+		q.lock.Lock()
+		defer q.lock.Unlock()
+		b.isDue = true
+		q.dispatch()
+	})
 }
 
 // withdraw reports whether the call's batch was not sealed yet. The call is then never sent.
@@ -99,7 +101,7 @@ func (q *sendQueue) withdraw(b *batch, at int) bool {
 	if b.isSealed {
 		return false
 	}
-	b.calls[at].words = nil
+	b.isWithdrawn[at] = true
 	if b.liveCount--; b.liveCount == 0 {
 		q.sealLocked(b)
 		state := &q.states[b.lane]
@@ -118,7 +120,7 @@ func (q *sendQueue) seal(b *batch) {
 func (q *sendQueue) sealLocked(b *batch) {
 	b.isSealed = true
 	if state := &q.states[b.lane]; state.newest == b {
-		state.newest, state.lastCount = nil, len(b.calls)
+		state.newest, state.lastCount, state.lastBytes = nil, len(b.isWithdrawn), len(b.packed)
 	}
 }
 

@@ -6,12 +6,9 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
-
-	"github.com/redis/go-redis/v9"
 )
 
 const (
@@ -87,7 +84,7 @@ func (r *Reservation) Settle(ctx context.Context) error {
 func (r *Reservation) Cancel(ctx context.Context) (err error) {
 	r.end.Do(func() {
 		r.late = r.counters
-		err = r.client.deliver(ctx, command{words: []string{"SEQ.CANCEL", r.ticket}, limit: resendFor}, endGrace).Err()
+		_, err = r.client.deliver(ctx, command{[]string{"SEQ.CANCEL", r.ticket}, resendFor}, endGrace)
 	})
 	return err
 }
@@ -97,9 +94,9 @@ func (r *Reservation) settle(ctx context.Context, committedAt time.Time) []Count
 	r.end.Do(func() {
 		elapsed := r.elapsedAt(committedAt)
 		cmd := command{words: []string{"SEQ.SETTLE", r.ticket, decimal(elapsed.Milliseconds() + 1)}, limit: resendFor}
-		names, err := r.client.deliver(ctx, cmd, endGrace).StringSlice()
+		names, err := itemsOf(r.client.deliver(ctx, cmd, endGrace))
 		for _, name := range names {
-			r.late = append(r.late, Counter{r.counters[0].kind, name})
+			r.late = append(r.late, Counter{r.counters[0].kind, fmt.Sprint(name)})
 		}
 		if err != nil {
 			r.late = r.lateByClock(committedAt)
@@ -151,46 +148,54 @@ func (c *Client) checkGroup(counters []Counter) error {
 // reserveOnce reserves under one new id, which gives a resend the same numbers.
 func (c *Client) reserveOnce(ctx context.Context, counters []Counter, limit time.Duration) (*Reservation, error) {
 	// Each id takes fresh randomness from the system, so two copies of a process from one snapshot share none.
-	words := []string{"ID", unorderedPrefix + rand.Text()[:idRandomLength], counters[0].kind}
-	for _, counter := range counters {
-		words = append(words, counter.name)
-	}
+	id := unorderedPrefix + rand.Text()[:idRandomLength]
 	r := &Reservation{client: c, counters: slices.Clone(counters), start: time.Now()}
-	withdraw := func(what ...string) {
-		c.deliver(ctx, command{words: append([]string{"SEQ.CANCEL"}, what...), limit: withdrawFor}, 0)
-	}
-	if err := r.parse(c.do(ctx, command{append([]string{"SEQ.RESERVE"}, words...), limit})); err != nil {
-		if isWrongNode(err) {
-			go withdraw(words...) // The caller need not wait for a second refusal.
+	words := r.appendCounters(append(make([]string, 0, 5), "SEQ.RESERVE", "ID", id))
+	if err := r.parse(itemsOf(c.exchange(ctx, command{words, limit}))); err != nil {
+		if cancel := r.appendCounters([]string{"SEQ.CANCEL", "ID", id}); isWrongNode(err) {
+			go c.withdraw(ctx, cancel) // The caller need not wait for a second refusal.
 		} else {
-			withdraw(words...)
+			c.withdraw(ctx, cancel)
 		}
 		return nil, err
 	}
 	if elapsed := r.elapsedAt(time.Now()); elapsed >= r.lasts {
-		withdraw(r.ticket)
+		c.withdraw(ctx, []string{"SEQ.CANCEL", r.ticket})
 		return nil, withCode("TIMEOUT", fmt.Errorf("seqsvr: a reservation for %v arrived after %v", r.lasts, elapsed))
 	}
 	return r, nil
 }
 
-func (r *Reservation) parse(cmd *redis.Cmd) error {
-	if cmd.Err() != nil {
-		return cmd.Err()
+func (r *Reservation) appendCounters(words []string) []string {
+	words = append(words, r.counters[0].kind)
+	for _, counter := range r.counters {
+		words = append(words, counter.name)
 	}
-	reply, _ := cmd.StringSlice()
+	return words
+}
+
+// withdraw sends the cancel of a reservation that its caller never gets.
+func (c *Client) withdraw(ctx context.Context, words []string) {
+	_, _ = c.deliver(ctx, command{words, withdrawFor}, 0) // It logs its failure.
+}
+
+func (r *Reservation) parse(reply []any, err error) error {
+	if err != nil {
+		return err
+	}
 	if len(reply) != 1+len(r.counters) {
-		return unexpectedReply("SEQ.RESERVE", cmd.Val())
+		return unexpectedReply("SEQ.RESERVE", reply)
 	}
-	numbers := make([]int64, 0, len(reply))
-	for _, text := range append([]string{lastsMsOf(reply[0])}, reply[1:]...) {
-		number, err := strconv.ParseUint(text, 10, 63)
-		if err != nil {
-			return unexpectedReply("SEQ.RESERVE", reply)
-		}
-		numbers = append(numbers, int64(number))
+	r.ticket, _ = reply[0].(string)
+	lastsMs, isValid := parseNumber(lastsMsOf(r.ticket))
+	r.lasts, r.Seqs = time.Duration(lastsMs)*time.Millisecond, make([]int64, len(r.counters))
+	for at := 0; isValid && at < len(r.Seqs); at++ {
+		text, _ := reply[1+at].(string)
+		r.Seqs[at], isValid = parseNumber(text)
 	}
-	r.ticket, r.lasts, r.Seqs = reply[0], time.Duration(numbers[0])*time.Millisecond, numbers[1:]
+	if !isValid {
+		return unexpectedReply("SEQ.RESERVE", reply)
+	}
 	return nil
 }
 

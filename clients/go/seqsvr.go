@@ -166,7 +166,8 @@ func (c *Client) Stable(ctx context.Context, counter Counter, after int64) (upTo
 	if err := counter.check(); err != nil {
 		return after, err
 	}
-	rows, err := c.do(ctx, command{[]string{"SEQ.STABLE", counter.kind, counter.name, decimal(after)}, resendFor}).Slice()
+	words := []string{"SEQ.STABLE", counter.kind, counter.name, decimal(after)}
+	rows, err := itemsOf(c.exchange(ctx, command{words, resendFor}))
 	if err != nil || len(rows) == 0 {
 		return after, err
 	}

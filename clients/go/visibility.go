@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 )
 
@@ -14,6 +15,9 @@ var errNoRecord = errors.New("a transaction is open outside Write without Transa
 
 // checkVisible runs Config.IsVisible for each number, and stops at the first failure.
 func checkVisible(reservations ...*Reservation) error {
+	if !slices.ContainsFunc(reservations, func(r *Reservation) bool { return r.client.config.IsVisible != nil }) {
+		return nil
+	}
 	// The caller's context may be done, or may carry the very transaction that the check must not use.
 	ctx, fail := context.WithCancelCause(context.Background())
 	defer fail(nil)
