@@ -1,5 +1,6 @@
 """Writes a record: reserves its numbers, saves it, and settles."""
 
+import asyncio
 import time
 from collections.abc import Callable, Sequence
 from contextvars import ContextVar
@@ -248,14 +249,26 @@ async def _settle(ticket: Ticket, *, independent: bool) -> list[str]:
     """Settles now or after Django's commit, and returns the names that are known to be late."""
     io, elapsed_s = ticket.commands.io, ticket.elapsed_s()
     if independent or not await io.in_django_thread(_django.is_in_transaction):
-        return await io.shield(_check_and_settle(ticket, elapsed_s))
+        return await _settle_now(ticket, elapsed_s)
     if elapsed_s >= ticket.lasts_s:
         return ticket.names
     await io.in_django_thread(lambda: end_after_django([ticket]))
     return []
 
 
-async def _check_and_settle(ticket: Ticket, elapsed_s: float) -> list[str]:
+async def _settle_now(ticket: Ticket, elapsed_s: float) -> list[str]:
+    """Settles even if the caller's task is cancelled."""
+    io = ticket.commands.io
     if ticket.check:
-        await ticket.check.verify(ticket.numbers())
+        return await io.shield(_check_and_settle(ticket, ticket.check, elapsed_s))
+    try:
+        return await ticket.settle(elapsed_s)
+    except asyncio.CancelledError:
+        # A settle is safe to repeat, and a task to shield every one would cost as much as it does.
+        io.spawn(ticket.settle(elapsed_s))
+        raise
+
+
+async def _check_and_settle(ticket: Ticket, check: VisibilityCheck, elapsed_s: float) -> list[str]:
+    await check.verify(ticket.numbers())
     return await ticket.settle(elapsed_s)

@@ -53,7 +53,8 @@ export class RecentNumbers {
     const anyUntil = Math.max(unknown, this.#reserved.collect(section, slot, ranges));
     if (!timeline.isExpired(anyUntil))
       ranges = [{ first: 1n, last: latest, bucket: Math.max(anyUntil, ...ranges.map(({ bucket }) => bucket)) }];
-    else if (ranges.length > 0) {
+    else if (ranges.length === 0) return [];
+    else {
       const cancelled: LoggedRange[] = [];
       this.#cancelled.collect(section, slot, cancelled);
       ranges = cancelled.slice(0, RECENT_RANGES_MAX).reduce(without, inOrder(ranges));

@@ -17,7 +17,7 @@ import { GatewayPoll } from '../polls.ts';
 import { targetAt, wholeAt } from './arguments.ts';
 import type { Words } from './words.ts';
 import type { RedisCall } from './pipeline.ts';
-import { array, bulk, errorReply, OK, REFUSED, type Reply } from './reply.ts';
+import { array, bulk, bulkBytes, errorReply, OK, REFUSED, type Reply } from './reply.ts';
 import type { RedisCommand, Session } from './session.ts';
 import { formatTicket, ifUnordered, parseId, parseTicket, type Ticket } from './ticket.ts';
 
@@ -61,7 +61,7 @@ function reserve(words: Words, session: Session, now: Instant): Reply | RedisCal
   const backend = session.admit('reserve', costOf({ type: 'reserve' }, counterCount), () => new Set(targets));
   const { call } = session;
   const replyOf = (ticket: Ticket): Reply =>
-    array([bulk(formatTicket(ticket)), ...targets.map((target) => bulk(ticket.seqs.get(target) ?? 0n))]);
+    array([bulkBytes(formatTicket(ticket)), ...targets.map((target) => bulk(ticket.seqs.get(target) ?? 0n))]);
   if (counter !== undefined && backend.local !== undefined && !session.isClosed) {
     const id = ownId ?? backend.core.config.random.id128();
     const reserved = session.tryServe({ type: 'reserve', counter, id, floor: 0n }, now);
