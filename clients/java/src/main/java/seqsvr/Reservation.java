@@ -5,6 +5,7 @@ import static seqsvr.SeqClient.LOG;
 
 import io.lettuce.core.RedisException;
 import java.time.Duration;
+import java.util.Arrays;
 import java.util.List;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
@@ -32,7 +33,9 @@ public final class Reservation {
     this.counters = counters;
     this.askedAt = askedAt;
     ticket = (String) reply.get(0);
-    seqs = reply.stream().skip(1).map(seq -> Long.valueOf((String) seq)).toList();
+    var numbers = new Long[reply.size() - 1];
+    Arrays.setAll(numbers, at -> Long.valueOf((String) reply.get(1 + at)));
+    seqs = List.of(numbers);
     Matcher head = TICKET_HEAD.matcher(ticket);
     if (!head.lookingAt())
       throw new Errors.Failed(
@@ -119,6 +122,7 @@ public final class Reservation {
   List<Counter> sendSettle(long elapsedMs) {
     var words = List.of(ticket, Long.toString(elapsedMs));
     List<?> names = client.gateway.send(Command.SETTLE, words, client.deadline());
+    if (names.isEmpty()) return List.of();
     var late =
         counters.stream().distinct().filter(it -> names.contains(it.canonicalName())).toList();
     // A name that is not recognized may stand for any of the counters.

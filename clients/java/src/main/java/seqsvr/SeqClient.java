@@ -9,6 +9,7 @@ import java.lang.ref.Cleaner;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.EnumSet;
+import java.util.Collections;
 import java.util.List;
 import java.util.Objects;
 import java.util.Set;
@@ -578,13 +579,16 @@ public final class SeqClient implements AutoCloseable {
 
   private long number(Command command, Counter counter, Deadline deadline, String... rest) {
     counter.requireWellFormed();
-    var words = new ArrayList<>(List.of(counter.kind(), counter.name()));
-    words.addAll(List.of(rest));
+    var words = new ArrayList<String>(2 + rest.length);
+    Collections.addAll(words, counter.kind(), counter.name());
+    Collections.addAll(words, rest);
     return Long.parseLong((String) gateway.send(command, words, deadline).getFirst());
   }
 
   private List<Counter> groupOf(List<Counter> counters) {
-    if (counters.stream().map(Counter::kind).distinct().count() != 1)
+    int uidCount = 0;
+    for (Counter counter : counters) if (counter.isUid()) uidCount++;
+    if (counters.isEmpty() || (uidCount != 0 && uidCount != counters.size()))
       throw Errors.invalid("a write must have only keys or only uids, got " + counters);
     counters.forEach(this::checkSpelling);
     return List.copyOf(counters);

@@ -142,6 +142,7 @@ final class Write<Failure extends Exception> {
   }
 
   private List<Long> seqsInOrder() {
+    if (counters.size() == 1) return List.of(seqs.get(counters.getFirst()));
     return counters.stream().map(seqs::get).toList();
   }
 }
