@@ -59,11 +59,10 @@ nav:
       - docs/transactions.md
       - docs/sync-protocol.md
       - docs/messenger.md
-      - docs/sync-clients.md
       - The mark: docs/mark.md
       - mark/README.md
       - An existing schema: docs/existing-schema.md
-      - docs/stores.md
+      - docs/databases.md
       - docs/migration.md
       - Examples:
           - All examples: examples/README.md
@@ -78,6 +77,11 @@ nav:
           - Python: examples/python/README.md
           - HTTP: examples/http/README.md
           - gRPC: examples/raw-grpc/README.md
+          - examples/orms/README.md
+          - examples/databases/README.md
+          - examples/sync-clients/README.md
+          - examples/messenger/README.md
+          - examples/existing-schema/README.md
           - examples/move/README.md
   - Operations:
       - Troubleshooting: OPERATIONS.md
@@ -96,10 +100,8 @@ nav:
       - docs/operations/certificates.md
       - docs/operations/monitoring.md
       - docs/operations/changes.md
-      - docs/operations/scaling.md
       - docs/operations/sets.md
       - docs/operations/upgrade.md
-      - docs/operations/older-releases.md
       - docs/operations/backups.md
       - docs/operations/recovery.md
   - Reference:

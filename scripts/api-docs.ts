@@ -12,13 +12,6 @@ const TYPEDOC_PACKAGES = ['typedoc@0.28.20', 'typescript@6.0.3'];
 const ENTRY_POINTS = ['src/client/client.ts', 'src/client/device.ts', 'src/client/testing.ts', 'src/mark/mark.ts'];
 /** Types that the API mentions but callers never need to name. Any other unexported type fails the build. */
 const UNNAMED = ['ERRORS', 'Redirect', 'SeenVersion', 'Transport', 'Instant', 'RoutingTable'];
-/** Members that the comment of their class or interface describes. */
-const UNCOMMENTED = [
-  'device.Copy.resume',
-  'device.Copy.toJSON',
-  'client.Mysql2Pool.getConnection',
-  'client.PgPool.connect',
-];
 const DOCUMENTED_KINDS = ['Class', 'Interface', 'TypeAlias', 'Function', 'Variable', 'Method', 'Accessor'];
 /** The library describes parameters and results in its sentences. */
 const MISSING_TAG = /warning: no @(param|return|throws)/;
@@ -55,7 +48,6 @@ function generateNode(): string {
     'typedoc',
     ...each('--entryPoints', ENTRY_POINTS),
     ...each('--intentionallyNotExported', UNNAMED),
-    ...each('--intentionallyNotDocumented', UNCOMMENTED),
     ...each('--requiredToBeDocumented', DOCUMENTED_KINDS),
     ...'--tsconfig tsconfig.json --readme none --excludePrivate --excludeExternals --disableSources'.split(' '),
     ...`--validation.notDocumented --treatWarningsAsErrors --out ${API_FOLDER}`.split(' '),

@@ -39,8 +39,8 @@ func (l *delayLog) noteLateRecord(counter Counter) {
 func (l *delayLog) noteHeldMark(key string, mark int64, since time.Time) {
 	if held := time.Since(since); held >= heldMarkAfter {
 		l.log("a-transaction-holds-the-mark", "the mark of %s has stayed at %d for %d s, because an open transaction "+
-			"has written to that counter. Its cursors wait until you end that transaction, which "+
-			"seqsvr_mark.holders(id) finds in PostgreSQL, and seqsvr_mark_holders(id) in MySQL",
+			"has written to that counter, or because a replica lags. Its cursors wait until you end such a "+
+			"transaction, which seqsvr_mark.holders(id) finds in PostgreSQL, and seqsvr_mark_holders(id) in MySQL",
 			showID(key), mark, held/time.Second)
 	}
 }

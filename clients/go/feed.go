@@ -3,7 +3,7 @@ package seqsvr
 import (
 	"cmp"
 	"context"
-	"encoding/json"
+	"encoding/json/jsontext"
 	"fmt"
 	"iter"
 	"reflect"
@@ -276,6 +276,6 @@ func encodeID(id reflect.Value) (string, error) {
 	case !utf8.ValidString(id.String()):
 		return "", invalid("an id that is a string must be UTF-8, got %.40q", id.String())
 	}
-	text, err := json.Marshal(id.String())
+	text, err := jsontext.AppendQuote(make([]byte, 0, 2+id.Len()), id.String())
 	return string(text), err
 }

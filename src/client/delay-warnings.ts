@@ -60,8 +60,8 @@ export class DelayWarnings {
       'heldMark',
       shown,
       `the mark of ${shown} has stayed at ${mark} for ${Math.floor(heldMs / 1_000)} s, because an open ` +
-        'transaction has written to that counter. Its cursors wait until you end that transaction, which ' +
-        'seqsvr_mark.holders(id) finds in PostgreSQL, and seqsvr_mark_holders(id) in MySQL',
+        'transaction has written to that counter, or because a replica lags. Its cursors wait until you end such a ' +
+        'transaction, which seqsvr_mark.holders(id) finds in PostgreSQL, and seqsvr_mark_holders(id) in MySQL',
     );
   }
 

@@ -129,6 +129,7 @@ export class Copy<Row = Record<string, unknown>> {
     this.#resume = saved?.resume;
   }
 
+  /** That of the last page that was applied. It is opaque. */
   get resume(): string | undefined {
     return this.#resume;
   }
@@ -166,6 +167,7 @@ export class Copy<Row = Record<string, unknown>> {
     return rows === this.#rows;
   }
 
+  /** Returns what to save, and later to pass to the constructor as `saved`. */
   toJSON(): SavedCopy<Row> {
     return { resume: this.#resume, rows: [...this.#rows.values()] };
   }

@@ -38,6 +38,8 @@ interface CallerLibrary {
   readonly crowd: number;
   readonly rivals: readonly (keyof typeof RIVALS)[];
   readonly build: (build: LibraryBuild) => Promise<Command>;
+  /** How long each program runs before the usual warm-up, because its compiler shares the cores with it. */
+  readonly compileSeconds?: number;
 }
 
 export const CALLER_LIBRARIES = {
@@ -55,7 +57,13 @@ export const CALLER_LIBRARIES = {
     build: pythonWith('threads'),
   },
   'Python with gevent': { part: 'gevent', crowd: 256, rivals: ['redis-py'], build: pythonWith('gevent') },
-  'Java with virtual threads': { part: 'java', crowd: 1_000, rivals: ['Lettuce'], build: javaWith('virtual') },
+  'Java with virtual threads': {
+    part: 'java',
+    crowd: 1_000,
+    rivals: ['Lettuce'],
+    build: javaWith('virtual'),
+    compileSeconds: 10,
+  },
 } as const satisfies Record<string, CallerLibrary>;
 
 export function callerLoad(library: string, load: string, callerCount: number): string {
@@ -72,7 +80,9 @@ export async function measureCallers(stage: Stage, isWanted: (cell: Cell) => boo
   for (const system of CALLER_BUILDS) builds.push({ system, ...(await startNode(stage, system)) });
   const redis = await redisServer(stage);
   const rows: Row[] = [];
-  for (const [library, { part, crowd, rivals, build }] of Object.entries(CALLER_LIBRARIES)) {
+  for (const [library, { part, crowd, rivals, build, compileSeconds = 0 }] of Object.entries<CallerLibrary>(
+    CALLER_LIBRARIES,
+  )) {
     if (!stage.options.parts.includes(part)) continue;
     const commands = [];
     for (const { root } of builds) commands.push(await build({ checkout: root, folder: stage.folder }));
@@ -83,6 +93,7 @@ export async function measureCallers(stage: Stage, isWanted: (cell: Cell) => boo
         generator: async () => {
           const all = { ...options, counterCount: COUNTER_COUNT, prefix: prefixOf(cell) };
           const { run, pid } = await startCallers(stage, server, all);
+          await run(callerCount, compileSeconds);
           return { run: (seconds) => run(callerCount, seconds), pids: [pid] };
         },
       });

@@ -49,8 +49,10 @@ describe('the code blocks in the documentation', function () {
   });
 
   it('each name their language', () => {
-    // tutorial.test.ts runs the tutorial's JavaScript.
-    const others = found.filter(({ page, language }) => page !== 'docs/tutorial.md' || language !== 'js');
+    // tutorial.test.ts runs the tutorial's JavaScript. Any other must say why it is not run here.
+    const others = found.filter(
+      ({ page, language, reason }) => language !== 'js' || (page !== 'docs/tutorial.md' && reason === undefined),
+    );
     const strange = others.filter(({ language }) => ![...RUN, ...SHOWN].includes(language));
     expect(strange.map(({ page, line, language }) => `${page}:${line} '${language}'`)).to.deep.equal([]);
   });

@@ -42,8 +42,9 @@ class DelayLog:
             self._log(
                 "a-transaction-holds-the-mark",
                 "the mark of %s has stayed at %d for %d s, because an open transaction has written "
-                "to that counter. Its cursors wait until you end that transaction, which "
-                "seqsvr_mark.holders(id) finds in PostgreSQL, and seqsvr_mark_holders(id) in MySQL",
+                "to that counter, or because a replica lags. Its cursors wait until you end such a "
+                "transaction, which seqsvr_mark.holders(id) finds in PostgreSQL, and "
+                "seqsvr_mark_holders(id) in MySQL",
                 id,
                 mark,
                 held_s,

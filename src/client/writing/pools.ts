@@ -4,13 +4,16 @@ import { RolledBack } from '../errors.ts';
 /** A `Pool` of the package `pg`. Both signatures of `connect` are here, so that TypeScript infers the connection. */
 export interface PgPool<Tx> {
   readonly totalCount: number;
+  /** Takes a connection for one transaction. */
   connect(): Promise<Tx>;
+  /** The form with a callback is never used. */
   connect(callback: never): void;
 }
 
 /** A `Pool` of `mysql2/promise`. */
 export interface Mysql2Pool<Tx> {
   readonly pool: unknown;
+  /** Takes a connection for one transaction. */
   getConnection(): Promise<Tx>;
 }
 

@@ -143,15 +143,18 @@ export class Scopes<Write> {
 
   open(outer: WriteScope<Write> | undefined, kind: ScopeKind): WriteScope<Write> {
     const scope = new this.#process.WriteScope(outer, kind);
-    this.#own.add(scope);
+    // Any client accepts a shared scope.
+    if (!scope.isShared) this.#own.add(scope);
     return scope;
   }
 
   /** Calls `work` so that the writes inside it inherit the scope. */
   within<Result>(scope: WriteScope<Write>, work: () => Result | PromiseLike<Result>): Promise<Result> {
-    const inherited = new Map(byClient.getStore()).set(this, scope);
     // A query builder starts its work only when it is awaited, so that must happen inside too.
-    return this.#process.innermost.run(scope, () => byClient.run(inherited, async () => await work()));
+    const awaited = async (): Promise<Result> => await work();
+    const outer = byClient.getStore();
+    if (this.innermost === scope && outer?.get(this) === scope) return awaited();
+    return this.#process.innermost.run(scope, () => byClient.run(new Map(outer).set(this, scope), awaited));
   }
 }
 

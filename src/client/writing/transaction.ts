@@ -179,7 +179,8 @@ async function runIn<Result>({ writer }: ClientCore, scope: ClientScope, work: W
 
 /** Has each client end its own writes, and returns the late records. */
 async function finish(due: Record<WorkOutcome, ScopedWrite<Counter>[]>): Promise<LateCommit['late']> {
-  const writers = new Set(Object.values(due).flatMap((writes) => writes.map(({ writer }) => writer)));
+  const writers = new Set(due.succeeded.concat(due.failed, due.rolledBack).map(({ writer }) => writer));
+  if (writers.size <= 1) return writers.values().next().value?.finish(due) ?? [];
   const ends = [...writers].map((writer) => {
     const own = (outcome: WorkOutcome): ScopedWrite<Counter>[] => due[outcome].filter((it) => it.writer === writer);
     return writer.finish({ succeeded: own('succeeded'), failed: own('failed'), rolledBack: own('rolledBack') });

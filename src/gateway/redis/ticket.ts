@@ -39,7 +39,10 @@ export function parseTicket(text: string): Ticket {
     const counter = COUNTER.exec(text);
     if (counter === null || count === BATCH_ITEMS_MAX) throw notATicket(text);
     const uid = counter[2];
-    seqs.set(uid === undefined ? decodeKey(counter[3] as string) : parseUid(uid), parseSeq(BigInt(counter[1] as string)));
+    seqs.set(
+      uid === undefined ? decodeKey(counter[3] as string) : parseUid(uid),
+      parseSeq(BigInt(counter[1] as string)),
+    );
   }
   return { id: head[1] as string, lastsMs: Number(head[2]), seqs };
 }

@@ -43,8 +43,9 @@ final class DelayLog {
     log(
         "a-transaction-holds-the-mark",
         "the mark of %s has stayed at %d for %d s, because an open transaction has written to that"
-            + " counter. Its cursors wait until you end that transaction, which"
-            + " seqsvr_mark.holders(id) finds in PostgreSQL, and seqsvr_mark_holders(id) in MySQL",
+            + " counter, or because a replica lags. Its cursors wait until you end such a"
+            + " transaction, which seqsvr_mark.holders(id) finds in PostgreSQL, and"
+            + " seqsvr_mark_holders(id) in MySQL",
         Texts.printable(id),
         mark,
         heldMs / 1_000);
