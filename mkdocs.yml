@@ -83,6 +83,7 @@ nav:
           - examples/messenger/README.md
           - examples/existing-schema/README.md
           - examples/move/README.md
+          - examples/sqlalchemy/README.md
   - Operations:
       - Troubleshooting: OPERATIONS.md
       - docs/late-messages.md

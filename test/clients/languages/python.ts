@@ -30,7 +30,7 @@ def without_library(begin, work=None, **options):
 `;
 
 export function python(): Language {
-  const examples = ['python', 'fastapi', 'django', 'flask'].map((name) => join(EXAMPLES, name));
+  const examples = ['python', 'fastapi', 'django', 'flask', 'sqlalchemy'].map((name) => join(EXAMPLES, name));
   const sources = [
     join(HERE, 'python'),
     ...examples,

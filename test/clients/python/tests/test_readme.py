@@ -1,16 +1,18 @@
-"""Runs the code blocks of the library's README on a real cluster and PostgreSQL.
+"""Runs the library's README and the recipes that it links to, on a real cluster and PostgreSQL.
 
-services.suite.ts and test_examples.py run the services from which its excerpts come.
+services.suite.ts and test_examples.py run the whole services, of which this file uses only parts.
 """
 
+import ast
 import asyncio
+import importlib
 import itertools
 import os
 import queue
 import re
 import threading
 import uuid
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -26,14 +28,14 @@ from django.conf import settings
 from django.db import connection as django_connection
 from django.db import models
 from django.db.transaction import atomic
-from django.http import HttpRequest
 from fastapi.testclient import TestClient
-from sqlalchemy import create_engine, orm, text
+from sqlalchemy import create_engine, insert, orm, select, text
 from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_async_engine
 
 import seqsvr.asyncio
 
 README = Path(__file__).parents[4] / "clients/python/README.md"
+EXAMPLES = Path(__file__).parents[4] / "examples"
 ENDPOINTS = Path(__file__).parents[4] / "docs/endpoints.md"
 MARK = Path(__file__).parents[4] / "mark/mark-postgresql.sql"
 SEQSVR_PORT = int(os.environ["SEQSVR_PORT"])
@@ -53,7 +55,13 @@ SLOW_COMMITS = """
 
 os.environ["DEVELOPMENT"] = "1"
 POSTGRES = {"ENGINE": "django.db.backends.postgresql", "NAME": os.environ["PGDATABASE"]}
-settings.configure(DEBUG=True, DATABASES={"default": POSTGRES})
+settings.configure(
+    DEBUG=True,
+    DATABASES={"default": POSTGRES},
+    SEQSVR_URL=os.environ["SEQSVR_URL"],
+    SEQSVR_NODES=None,
+    SEQSVR_CHECKS_VISIBILITY=True,
+)
 django.setup()
 
 
@@ -78,6 +86,39 @@ def run_sections(*headings, **names):
     return SimpleNamespace(**names)
 
 
+def import_recipe(name):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.syspath_prepend(EXAMPLES / "sqlalchemy")
+        return importlib.import_module(name)
+
+
+def run_definitions(file, *wanted, **names):
+    """Runs some functions and assignments of a service, whose own tables these tests lack."""
+    path, nodes = EXAMPLES / file, {}
+    for node in ast.parse(path.read_text()).body:
+        if isinstance(node, ast.Assign):
+            nodes[ast.unparse(node.targets[0])] = node
+        elif isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
+            nodes[node.name] = node
+    exec(compile(ast.Module([nodes[name] for name in wanted]), path, "exec"), names)
+    return SimpleNamespace(**names)
+
+
+def run_django_recipe():
+    """Runs the README's `send` with a new client of the Django service."""
+    service = run_definitions(
+        "django/inbox/apps.py",
+        "is_visible",
+        "seqsvr_redis",
+        "client",
+        apps=SimpleNamespace(get_model=lambda name: DjangoMessage),
+        redis=redis,
+        seqsvr=seqsvr,
+        settings=settings,
+    )
+    return run_sections("Django", client=service.client, Message=DjangoMessage)
+
+
 def new_async_client(**options):
     return seqsvr.asyncio.Client(redis.asyncio.Redis(host="127.0.0.1", port=SEQSVR_PORT), **options)
 
@@ -88,13 +129,14 @@ def new_id():
 
 @pytest.fixture(scope="module")
 def page():
-    page = run_sections("SQLAlchemy", "Edits and deletes", "A late commit")
+    tables, seq, messages = map(import_recipe, ["tables", "seq", "messages"])
+    page = SimpleNamespace(**vars(tables) | vars(seq) | vars(messages))
     page.Base.metadata.create_all(page.engine)
     with page.engine.begin() as connection:
         connection.execute(text(SLOW_COMMITS))
 
     def read(inbox, after, limit):
-        newer = page.select(page.Message).filter_by(inbox=inbox).where(page.Message.seq > after)
+        newer = select(page.Message).filter_by(inbox=inbox).where(page.Message.seq > after)
         with page.Session() as session:
             return session.scalars(newer.order_by("seq").limit(limit)).all()
 
@@ -106,10 +148,10 @@ def page():
 def send(request, page):
     """Yields a function that stores a message, and raises the application's error."""
     if request.param in ("SQLAlchemy", "Django"):
-        recipe = run_sections(request.param, Message=DjangoMessage)
+        recipe = page if request.param == "SQLAlchemy" else run_django_recipe()
         yield lambda inbox, key: recipe.send(inbox, key, "hello")
     elif request.param == "Flask-SQLAlchemy":
-        recipe = run_sections("SQLAlchemy", request.param)
+        recipe = import_recipe("flask_messages")
         has_login = itertools.cycle([True, False])
 
         def send_in_request(inbox, key):
@@ -126,8 +168,10 @@ def send(request, page):
 
 def new_fastapi_app(page):
     app, client = fastapi.FastAPI(), new_async_client(is_visible=page.is_visible)
-    recipe = run_sections(
-        "FastAPI",
+    recipe = run_definitions(
+        "fastapi/main.py",
+        "transaction",
+        "Transaction",
         client=client,
         HAS_MARK=False,
         Session=async_sessionmaker(create_async_engine(page.URL)),
@@ -139,7 +183,7 @@ def new_fastapi_app(page):
 
     @app.post("/{inbox}/{key}")
     async def send(inbox: str, key: str, session: recipe.Transaction):
-        row = page.insert(page.Message).values(id=key, inbox=inbox)
+        row = insert(page.Message).values(id=key, inbox=inbox)
         return await client.write(inbox, lambda seq: session.execute(row.values(seq=seq)))
 
     return app
@@ -228,7 +272,7 @@ def test_savepoint_is_flushed_and_frees_its_numbers_after_the_commit(page):
 
 
 def test_nested_flask_sqlalchemy_transaction_does_not_commit_the_outer_one(page):
-    recipe, inbox = run_sections("SQLAlchemy", "Flask-SQLAlchemy"), new_id()
+    recipe, inbox = import_recipe("flask_messages"), new_id()
     with recipe.app.test_request_context():
         with pytest.raises(KeyError), recipe.client.transaction(recipe.begin()):
             recipe.send(inbox, new_id(), "")
@@ -244,14 +288,14 @@ def test_session_or_connection_that_would_not_commit_is_refused(page):
 
 
 def test_psycopg_connection_is_a_transaction(page):
-    inbox, insert = new_id(), "INSERT INTO messages (id, inbox, seq) VALUES (%s, %s, %s)"
+    inbox, statement = new_id(), "INSERT INTO messages (id, inbox, seq) VALUES (%s, %s, %s)"
     with page.client.transaction(psycopg.connect()) as connection:
-        page.client.write(inbox, lambda seq: connection.execute(insert, [inbox, inbox, seq]))
+        page.client.write(inbox, lambda seq: connection.execute(statement, [inbox, inbox, seq]))
     assert sync(page, inbox, 0) == (1, {inbox: None}), MISSED
 
 
 def test_django_needs_no_wrapper_to_hold_readers_until_the_commit(page):
-    client, inbox = run_sections("Django", Message=DjangoMessage).client, new_id()
+    client, inbox = run_django_recipe().client, new_id()
 
     def store(seq):
         DjangoMessage.objects.create(id=new_id(), inbox=inbox, seq=seq)
@@ -268,7 +312,7 @@ def test_django_needs_no_wrapper_to_hold_readers_until_the_commit(page):
 def test_check_rejects_every_write_without_a_scope(page, inbox_count):
     def is_rejected(inbox):
         with suppress(seqsvr.NotVisibleError), page.Session.begin() as session:
-            row = page.insert(page.Message).values(id=new_id(), inbox=inbox)
+            row = insert(page.Message).values(id=new_id(), inbox=inbox)
             page.client.write(inbox, lambda seq: session.execute(row.values(seq=seq)))
             return False
         return True
@@ -279,7 +323,7 @@ def test_check_rejects_every_write_without_a_scope(page, inbox_count):
 
 
 def test_django_check_does_not_use_the_connection_of_the_writer(page):
-    recipe, inbox = run_sections("Django", Message=DjangoMessage), new_id()
+    recipe, inbox = run_django_recipe(), new_id()
 
     def store(seq):
         DjangoMessage.objects.create(id=new_id(), inbox=inbox, seq=seq)
@@ -347,17 +391,11 @@ def marked(page):
 
 @pytest.fixture
 def site(marked, monkeypatch):
-    """Runs the excerpt of the Django service on this table."""
+    """Runs the functions of the Django service's feed on this table."""
     monkeypatch.setattr(settings, "DEBUG", False)  # As under Django's test runner.
-    monkeypatch.setattr(settings, "SEQSVR_HAS_MARK", True, raising=False)
-    site = run_sections(
-        "Django",
-        "A sync view",
-        Message=DjangoMessage,
-        connection=django_connection,
-        Iterable=Iterable,
-        HttpRequest=HttpRequest,
-    )
+    monkeypatch.setattr(settings, "SEQSVR_CHECKS_VISIBILITY", False)
+    names = vars(run_django_recipe()) | {"connection": django_connection}
+    site = run_definitions("django/inbox/views.py", "read", "raise_marks", **names)
     with site.client:
         yield site
 
@@ -383,7 +421,7 @@ def test_follow_replaces_a_broken_connection_and_closes_an_idle_one(site, monkey
 
 
 def test_feed_refuses_to_read_beside_an_open_session_of_flask_sqlalchemy(page):
-    recipe, inbox = run_sections("SQLAlchemy", "Flask-SQLAlchemy"), new_id()
+    recipe, inbox = import_recipe("flask_messages"), new_id()
     session, feed = recipe.db.session, page.client.feed(page.read)
     page.send(inbox, inbox, "hello")
     feed.sync(inbox)
@@ -400,7 +438,7 @@ def test_feed_refuses_to_read_beside_an_open_session_of_flask_sqlalchemy(page):
 
 
 def test_shared_read_cannot_use_the_session_of_a_flask_request(page):
-    recipe = run_sections("SQLAlchemy", "Flask-SQLAlchemy")
+    recipe = import_recipe("flask_messages")
     feed = page.client.feed(lambda *_: recipe.db.session.query(recipe.Message), shared=True)
     with recipe.app.app_context(), pytest.raises(RuntimeError, match="outside of application con"):
         feed.sync(new_id())
@@ -426,20 +464,16 @@ def tenant_inbox(page, tenant_options):
     return inbox
 
 
-def run_tenant_recipe(page, session_maker):
-    names = {"select": page.select, "func": page.func, "Message": page.Message}
-    return run_sections("Row-level security", Session=session_maker, **names)
-
-
 def bodies_of(reply):
     return [row.body for row in reply.rows]
 
 
 def test_blocking_feed_reads_as_its_tenant_and_fails_without_one(
-    page, tenant_options, tenant_inbox
+    page, tenant_options, tenant_inbox, monkeypatch
 ):
     engine, pages, errors = create_engine(page.URL, **tenant_options), queue.Queue(), queue.Queue()
-    recipe = run_tenant_recipe(page, orm.sessionmaker(engine))
+    recipe = import_recipe("tenants")
+    monkeypatch.setattr(recipe, "Session", orm.sessionmaker(engine))
     feed = page.client.feed(recipe.read, on_error=lambda error, id: errors.put(error))
     for name in "ada", "bob":
         with recipe.as_tenant(name):
@@ -456,9 +490,12 @@ def test_blocking_feed_reads_as_its_tenant_and_fails_without_one(
     assert pages.empty(), MISSED
 
 
-def test_asyncio_feed_reads_as_its_tenant_and_fails_without_one(page, tenant_options, tenant_inbox):
+def test_asyncio_feed_reads_as_its_tenant_and_fails_without_one(
+    page, tenant_options, tenant_inbox, monkeypatch
+):
     engine = create_async_engine(page.URL, **tenant_options)
-    recipe = run_tenant_recipe(page, async_sessionmaker(engine))
+    recipe = import_recipe("tenants")
+    monkeypatch.setattr(recipe, "AsyncSession", async_sessionmaker(engine))
 
     async def check():
         async with new_async_client() as client:
