@@ -98,25 +98,12 @@ function policyOfManual(): string {
 
 function programOfReadme(): string {
   const page = readFileSync(join(projectRoot, 'clients/java/README.md'), 'utf8');
-  const blocks = [...page.matchAll(/```java\n(.*?)```/gs)].map((match) => match[1]!);
-  const block = (text: string): string =>
-    blocks.find((code) => code.includes(text)) ?? expect.fail(`the README has no block with ${text}`);
-  return `import java.sql.*;
-    import java.util.List;
-    import org.springframework.jdbc.core.DataClassRowMapper;
-    import java.util.concurrent.Callable;
-    import java.util.function.Consumer;
-    import org.springframework.transaction.support.TransactionTemplate;
-    import seqsvr.*;
+  const example = blocksOf(page).find(({ text }) => text.includes('client.write('));
+  return `import seqsvr.*;
     class Readme extends Recipes {
-      protected void firstExample(java.sql.Connection connection) throws Exception { ${block('client.write(')} }
-      protected void enableCheck() { ${block('withVisibilityCheck')} }
-      ${block('T inTransaction(')}
-      ${block('void begin(')}
-      ${block('void save(')}
-      ${block('tenantInboxes(')}
-      protected ThreadLocal<String> tenant() { return TENANT; }
-      protected String idOf(Object row) { return ((Message) row).id(); }
+      protected void firstExample(java.sql.Connection connection) throws Exception {
+        ${example?.text ?? expect.fail('the README has no example of a write')}
+      }
       public static void main(String[] args) {
         try { new Readme().run(args); System.exit(0); }
         catch (Throwable error) { error.printStackTrace(); System.exit(1); }

@@ -18,8 +18,6 @@ import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
-import java.util.function.Consumer;
-import javax.sql.DataSource;
 import org.springframework.dao.ConcurrencyFailureException;
 import org.springframework.dao.DataAccessException;
 import org.springframework.dao.DuplicateKeyException;
@@ -31,7 +29,7 @@ import seqsvr.Feed;
 import seqsvr.Follower;
 import seqsvr.SeqClient;
 
-/** Runs the recipes of the library's README on PostgreSQL. The suite puts them into a subclass. */
+/** Runs examples/jdbc on PostgreSQL. The suite puts the README's first write into a subclass. */
 public abstract class Recipes {
   private static final int WRITE_COUNT = 200;
   private static final Duration WAIT = Duration.ofSeconds(20);
@@ -40,31 +38,21 @@ public abstract class Recipes {
     void run(Counter inbox, String id) throws Exception;
   }
 
-  protected final boolean isDevelopment = true;
   protected SeqClient client;
-  protected DataSource dataSource;
-  protected JdbcTemplate jdbc;
-  protected JdbcTemplate checkJdbc;
-  protected PlatformTransactionManager manager;
+  protected JdbcTransactions transactions;
+  private JdbcTemplate jdbc;
+  private PlatformTransactionManager manager;
   private final ExecutorService writers = Executors.newFixedThreadPool(8);
 
   protected abstract void firstExample(Connection connection) throws Exception;
 
-  protected abstract void begin(Consumer<Connection> run) throws SQLException;
+  private <T> T inTransaction(Callable<T> work) throws Exception {
+    return new SpringTransactions(client, manager).run(work);
+  }
 
-  protected abstract void enableCheck();
-
-  protected abstract <T> T inTransaction(Callable<T> work) throws Exception;
-
-  protected abstract void save(Counter inbox, String id, long seq, String body);
-
-  protected abstract Feed<String, ?> tenantInboxes();
-
-  protected abstract Runnable carryTenant(Runnable read);
-
-  protected abstract ThreadLocal<String> tenant();
-
-  protected abstract String idOf(Object row);
+  private void save(Counter inbox, String id, long seq, String body) {
+    new Messages(jdbc).save(inbox, id, seq, body);
+  }
 
   protected void upsert(Connection connection, String id, long seq) throws Exception {
     try (var insert =
@@ -79,14 +67,14 @@ public abstract class Recipes {
   protected void run(String[] args) throws Exception {
     client = new SeqClient(RedisClient.create(args[0]));
     jdbc = connect(args[1]);
-    dataSource = jdbc.getDataSource();
-    checkJdbc = connect(args[1]);
+    transactions = new JdbcTransactions(jdbc.getDataSource());
+    var checkJdbc = connect(args[1]);
     manager = new JdbcTransactionManager(jdbc.getDataSource());
     jdbc.execute(
         "CREATE TABLE messages (inbox text, id text, seq bigint, body text, PRIMARY KEY (inbox,"
             + " id))");
     checkJdbc.queryForList("SELECT 1");
-    enableCheck();
+    client = client.withVisibilityCheck(new Messages(checkJdbc)::isVisible);
     try (var connection = jdbc.getDataSource().getConnection()) {
       firstExample(connection);
     }
@@ -145,7 +133,7 @@ public abstract class Recipes {
   private void ignoreAnError() throws InterruptedException {
     try {
       client.transaction(
-          this::begin,
+          transactions::begin,
           tx -> {
             try (var statement = tx.createStatement()) {
               return statement.execute("SELECT 1/0");
@@ -259,21 +247,22 @@ public abstract class Recipes {
     jdbc = new JdbcTemplate(pool);
     manager = new JdbcTransactionManager(pool);
     for (String name : Arrays.asList("acme", "globex", null)) {
-      tenant().set(name);
+      TenantInboxes.TENANT.set(name);
       readAsCaller();
     }
     int rowCount = jdbc.queryForList("SELECT 1 FROM messages").size();
     System.out.println("rows of the connection: " + rowCount);
-    tenant().set("acme");
-    Runnable carried = carryTenant(() -> {});
-    tenant().remove();
+    TenantInboxes.TENANT.set("acme");
+    Runnable carried = TenantInboxes.carryTenant(() -> {});
+    TenantInboxes.TENANT.remove();
     carried.run();
-    System.out.println("tenant of the thread: " + tenant().get());
+    System.out.println("tenant of the thread: " + TenantInboxes.TENANT.get());
   }
 
   private void readAsCaller() throws Exception {
-    var pushed = new CompletableFuture<Feed.Page<?>>();
-    try (var feed = tenantInboxes().onError((id, error) -> pushed.completeExceptionally(error))) {
+    var pushed = new CompletableFuture<Feed.Page<TenantInboxes.Message>>();
+    var inboxes = new TenantInboxes(jdbc, manager).createFeed(client);
+    try (var feed = inboxes.onError((id, error) -> pushed.completeExceptionally(error))) {
       printPage("sync", () -> feed.sync("team", null));
       printPage("syncAsync", () -> feed.syncAsync("team", null).get());
       feed.follow("team", null, pushed::complete, pushed::completeExceptionally);
@@ -281,16 +270,17 @@ public abstract class Recipes {
     }
   }
 
-  private void printPage(String call, Callable<Feed.Page<?>> page) throws Exception {
+  private void printPage(String call, Callable<Feed.Page<TenantInboxes.Message>> page)
+      throws Exception {
     Object outcome;
     try {
-      outcome = page.call().rows().stream().map(this::idOf).toList();
+      outcome = page.call().rows().stream().map(TenantInboxes.Message::id).toList();
     } catch (IllegalStateException error) {
       outcome = error.getMessage();
     } catch (ExecutionException error) {
       outcome = error.getCause().getMessage();
     }
-    System.out.println(call + " of " + tenant().get() + ": " + outcome);
+    System.out.println(call + " of " + TenantInboxes.TENANT.get() + ": " + outcome);
   }
 
   /** Offers each write its own inbox, because a neighbour's higher number would hide a mistake. */

@@ -36,6 +36,7 @@ export function java(): Language {
   const sources = [
     join(HERE, 'java'),
     join(EXAMPLES, 'java/src/main/java'),
+    join(EXAMPLES, 'jdbc'),
     join(LIBRARIES, 'java/src/main/java/seqsvr'),
   ].flatMap(sourcesIn);
   const builtElsewhere = [
