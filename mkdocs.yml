@@ -84,6 +84,7 @@ nav:
           - examples/existing-schema/README.md
           - examples/move/README.md
           - examples/sqlalchemy/README.md
+          - examples/go-postgresql/README.md
           - examples/jdbc/README.md
   - Operations:
       - Troubleshooting: OPERATIONS.md

@@ -28,7 +28,7 @@ describe('the Go library', function () {
 
   it('has a README with the tested versions, and with links to the code that the GORM and pgx applications run', () => {
     const page = readFileSync(join(projectRoot, 'clients/go/README.md'), 'utf8');
-    for (const file of ['gorm.go', 'pgx.go']) expect(page).to.include(`](../../test/clients/go/application/${file})`);
+    for (const file of ['gorm.go', 'pgx.go']) expect(page).to.include(`](../../examples/go-postgresql/${file})`);
     // test/unit/docs.test.ts compares each excerpt with its file.
     expect(page.replaceAll(EXCERPT, '')).not.to.match(/^func /m);
     const goMod = readFileSync(join(LIBRARY, 'go.mod'), 'utf8');

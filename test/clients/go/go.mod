@@ -9,6 +9,7 @@ require (
 	go.mongodb.org/mongo-driver/v2 v2.11.0
 	gorm.io/driver/postgres v1.6.3
 	gorm.io/gorm v1.31.2
+	recipes v0.0.0
 	seqsvr v0.0.0
 )
 
@@ -32,3 +33,5 @@ require (
 )
 
 replace seqsvr => ../../../clients/go
+
+replace recipes => ../../../examples/go-postgresql

@@ -18,7 +18,8 @@ export function go(): Language {
     burst: join(HERE, 'go/burst'),
     example: join(EXAMPLES, 'go'),
   };
-  const modules = [programs.driver, programs.example, join(EXAMPLES, 'chat'), join(LIBRARIES, 'go')];
+  const examples = ['chat', 'go-postgresql'].map((name) => join(EXAMPLES, name));
+  const modules = [programs.driver, programs.example, ...examples, join(LIBRARIES, 'go')];
   const sources = [programs.driver, programs.example, join(LIBRARIES, 'go')].flatMap((folder) => [
     join(folder, 'go.mod'),
     ...filesIn(folder, '.go'),

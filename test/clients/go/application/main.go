@@ -1,4 +1,4 @@
-// Serves the endpoints of applications.suite.ts with the recipes of the Go library's README. Its argument, "pgx" or
+// Serves the endpoints of applications.suite.ts with the recipes of examples/go-postgresql. Its argument, "pgx" or
 // "GORM", selects those that write.
 package main
 
@@ -19,23 +19,20 @@ import (
 	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
 	"gorm.io/gorm/logger"
+	"recipes"
 	"seqsvr"
 )
 
 var errSpam = errors.New("spam")
 
-type server struct {
-	client *seqsvr.Client
-	db     *pgxpool.Pool
+type server struct{ recipes.Pgx }
+
+type service struct {
+	recipes.Gorm
+	inboxes *seqsvr.Feed[string, message]
 }
 
-type message struct {
-	Inbox   string `json:"-" gorm:"primaryKey"`
-	ID      string `json:"id" gorm:"primaryKey"`
-	Seq     int64  `json:"seq,string"`
-	Body    string `json:"body"`
-	Deleted bool   `json:"deleted"`
-}
+type message = recipes.Message
 
 type page struct {
 	Rows   []message `json:"messages"`
@@ -46,7 +43,7 @@ type page struct {
 
 func main() {
 	// The visibility check would turn an early settle into a retry, and hide it from the suite.
-	s, withGorm := connect(configFor(false, nil))
+	s, withGorm := connect(recipes.ConfigFor(false, nil))
 	post := s.post
 	if os.Args[1] == "GORM" {
 		post = withGorm.post
@@ -77,7 +74,8 @@ func connect(config seqsvr.Config) (server, service) {
 	db := openGorm()
 	options := inboxOptions(db)
 	options.RaiseMarks = nil // The mark would hide an early settle from the suite.
-	return server{client, pool}, service{client, db, must(seqsvr.NewFeed(client, options))}
+	return server{recipes.Pgx{Client: client, DB: pool, Upsert: upsert}},
+		service{recipes.Gorm{Client: client, DB: db}, must(seqsvr.NewFeed(client, options))}
 }
 
 func openRedis() *redis.Client {
@@ -92,15 +90,15 @@ func openGorm() *gorm.DB {
 
 // post has its transaction outside Write for every message.
 func (s service) post(ctx context.Context, m message) (int64, error) {
-	db := s.db.WithContext(ctx)
-	err := s.transaction(db, func(tx *gorm.DB) error {
-		err := s.save(tx, m)
+	db := s.DB.WithContext(ctx)
+	err := s.Transaction(db, func(tx *gorm.DB) error {
+		err := s.Save(tx, m)
 		if err == nil && strings.Contains(m.Body, "spam") {
 			return errSpam
 		}
 		return err
 	})
-	if err = s.renumberIfLate(ctx, m, err); err == nil {
+	if err = s.RenumberIfLate(ctx, m, err); err == nil {
 		err = db.Take(&m).Error
 	}
 	return m.Seq, err
@@ -110,19 +108,19 @@ func (s service) post(ctx context.Context, m message) (int64, error) {
 func (s server) post(ctx context.Context, m message) (int64, error) {
 	switch rand.N(3) {
 	case 0:
-		return s.client.WriteRepeatable(ctx, seqsvr.Key(m.Inbox), func(seq int64) error {
-			err := pgx.BeginFunc(ctx, s.db, func(tx pgx.Tx) error { return upsert(ctx, tx, m, seq) })
+		return s.Client.WriteRepeatable(ctx, seqsvr.Key(m.Inbox), func(seq int64) error {
+			err := pgx.BeginFunc(ctx, s.DB, func(tx pgx.Tx) error { return upsert(ctx, tx, m, seq) })
 			if errors.Is(err, errSpam) {
 				return errors.Join(seqsvr.ErrRolledBack, err)
 			}
 			return err
 		})
 	case 1:
-		return s.send(ctx, m)
+		return s.Send(ctx, m)
 	}
-	tx := must(s.db.Begin(ctx))
+	tx := must(s.DB.Begin(ctx))
 	defer tx.Rollback(ctx)
-	return s.sendAndCommit(ctx, tx, m)
+	return s.SendAndCommit(ctx, tx, m)
 }
 
 func (s service) stream(w http.ResponseWriter, r *http.Request) {

@@ -17,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"gorm.io/gorm"
+	"recipes"
 	"seqsvr"
 )
 
@@ -27,26 +28,26 @@ const patience = time.Minute
 var withPgx, withGorm = func() (server, service) {
 	checks := must(sql.Open("pgx", ""))
 	checks.SetMaxOpenConns(2)
-	return connect(configFor(true, checks))
+	return connect(recipes.ConfigFor(true, checks))
 }()
 
 func TestTheCheckRejectsEveryWrongWriteAndNoRightOne(t *testing.T) {
-	ctx, s, db := t.Context(), withGorm, withGorm.db.WithContext(t.Context())
-	unscoped := func(m message) error { return db.Transaction(func(tx *gorm.DB) error { return s.save(tx, m) }) }
+	ctx, s, db := t.Context(), withGorm, withGorm.DB.WithContext(t.Context())
+	unscoped := func(m message) error { return db.Transaction(func(tx *gorm.DB) error { return s.Save(tx, m) }) }
 	for name, write := range map[string]func(message) error{
 		"no scope": unscoped,
 		"wrong context": func(m message) error {
-			return s.client.Scope(ctx, func(context.Context) error { return unscoped(m) })
+			return s.Client.Scope(ctx, func(context.Context) error { return unscoped(m) })
 		},
-		"dry run": func(m message) error { return s.save(db.Session(&gorm.Session{DryRun: true}), m) },
+		"dry run": func(m message) error { return s.Save(db.Session(&gorm.Session{DryRun: true}), m) },
 	} {
 		expect(t, name, countRejected(t, write), 200)
 	}
 	for name, write := range map[string]func(message) error{
-		"plain": func(m message) error { return s.saveOne(ctx, m) },
-		"scope": func(m message) error { return s.saveBoth(ctx, m, newMessage()) },
+		"plain": func(m message) error { return s.SaveOne(ctx, m) },
+		"scope": func(m message) error { return s.SaveBoth(ctx, m, newMessage()) },
 		"GORM":  func(m message) error { _, err := s.post(ctx, m); return err },
-		"pgx":   func(m message) error { _, err := withPgx.send(ctx, m); return err },
+		"pgx":   func(m message) error { _, err := withPgx.Send(ctx, m); return err },
 	} {
 		expect(t, name, countRejected(t, write), 0)
 	}
@@ -57,7 +58,7 @@ func TestADuplicateKeyDoesNotHoldReaders(t *testing.T) {
 }
 
 func TestASerializationFailureAtTheCommitDoesNotHoldReaders(t *testing.T) {
-	must(withPgx.db.Exec(t.Context(), `CREATE TABLE conflicts (id int);
+	must(withPgx.DB.Exec(t.Context(), `CREATE TABLE conflicts (id int);
 		CREATE FUNCTION conflict() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE serialization_failure; END';
 		CREATE CONSTRAINT TRIGGER at_commit AFTER INSERT ON conflicts
 			INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION conflict()`))
@@ -68,8 +69,8 @@ func TestACallerThatHangsUpDoesNotHoldReaders(t *testing.T) {
 	ctx, hangUp := context.WithCancel(t.Context())
 	defer hangUp()
 	m := newMessage()
-	err := withPgx.transaction(ctx, func(ctx context.Context, tx pgx.Tx) error {
-		_, err := withPgx.client.Write(ctx, seqsvr.Key(m.Inbox), func(seq int64) error {
+	err := withPgx.Transaction(ctx, func(ctx context.Context, tx pgx.Tx) error {
+		_, err := withPgx.Client.Write(ctx, seqsvr.Key(m.Inbox), func(seq int64) error {
 			m.Seq = seq
 			hangUp()
 			return upsert(ctx, tx, m, seq)
@@ -77,25 +78,25 @@ func TestACallerThatHangsUpDoesNotHoldReaders(t *testing.T) {
 		return err
 	})
 	expect(t, "cancelled", errors.Is(err, context.Canceled), true)
-	expect(t, "stable", must(withPgx.client.WaitStable(t.Context(), seqsvr.Key(m.Inbox), m.Seq-1, 3*time.Second)), m.Seq)
+	expect(t, "stable", must(withPgx.Client.WaitStable(t.Context(), seqsvr.Key(m.Inbox), m.Seq-1, 3*time.Second)), m.Seq)
 }
 
 func expectRollback(t *testing.T, statement, state string) {
-	ctx, client, inbox := t.Context(), withGorm.client, seqsvr.Key(rand.Text())
+	ctx, client, inbox := t.Context(), withGorm.Client, seqsvr.Key(rand.Text())
 	var taken int64
 	expectFreed := func(err error) {
 		t.Helper()
 		expect(t, fmt.Sprint(err), strings.Contains(fmt.Sprint(err), state), true)
 		expect(t, "stable", must(client.Stable(ctx, inbox, 0)), taken)
 	}
-	expectFreed(withGorm.transaction(withGorm.db, func(tx *gorm.DB) error {
+	expectFreed(withGorm.Transaction(withGorm.DB, func(tx *gorm.DB) error {
 		_, err := client.Write(tx.Statement.Context, inbox, func(seq int64) error {
 			taken = seq
 			return tx.Exec(statement).Error
 		})
 		return err
 	}))
-	expectFreed(withPgx.transaction(ctx, func(ctx context.Context, tx pgx.Tx) error {
+	expectFreed(withPgx.Transaction(ctx, func(ctx context.Context, tx pgx.Tx) error {
 		_, err := client.Write(ctx, inbox, func(seq int64) error {
 			taken = seq
 			_, err := tx.Exec(ctx, statement)
@@ -109,26 +110,26 @@ func TestAFailedCommitIsNotReportedAsARollback(t *testing.T) {
 	s, m := withGorm, newMessage()
 	// PostgreSQL refuses to commit after an error, which these functions ignore.
 	for _, err := range []error{
-		s.transaction(s.db, func(tx *gorm.DB) error {
+		s.Transaction(s.DB, func(tx *gorm.DB) error {
 			defer tx.Exec("SELECT 1/0")
-			return errors.Join(s.save(tx, m), tx.Take(&m).Error)
+			return errors.Join(s.Save(tx, m), tx.Take(&m).Error)
 		}),
-		withPgx.transaction(t.Context(), func(ctx context.Context, tx pgx.Tx) error {
+		withPgx.Transaction(t.Context(), func(ctx context.Context, tx pgx.Tx) error {
 			tx.Exec(ctx, "SELECT 1/0")
 			return nil
 		}),
 	} {
 		expect(t, fmt.Sprint(err), errors.Is(err, pgx.ErrTxCommitRollback), true)
 	}
-	expect(t, "held", must(s.client.Stable(t.Context(), seqsvr.Key(m.Inbox), 0)) < m.Seq, true)
+	expect(t, "held", must(s.Client.Stable(t.Context(), seqsvr.Key(m.Inbox), 0)) < m.Seq, true)
 }
 
 func TestARolledBackSavepointLeavesTheOtherWritesToTheCommit(t *testing.T) {
 	s, kept := withGorm, newMessage()
-	expect(t, "commit", s.transaction(s.db, func(tx *gorm.DB) error {
-		expect(t, "kept", s.transaction(tx, func(tx *gorm.DB) error { return s.save(tx, kept) }), nil)
-		err := s.transaction(tx, func(tx *gorm.DB) error {
-			return errors.Join(s.save(tx, message{Inbox: kept.Inbox, ID: "undone"}), errSpam)
+	expect(t, "commit", s.Transaction(s.DB, func(tx *gorm.DB) error {
+		expect(t, "kept", s.Transaction(tx, func(tx *gorm.DB) error { return s.Save(tx, kept) }), nil)
+		err := s.Transaction(tx, func(tx *gorm.DB) error {
+			return errors.Join(s.Save(tx, message{Inbox: kept.Inbox, ID: "undone"}), errSpam)
 		})
 		expect(t, "undone", errors.Is(err, errSpam), true)
 		return nil
@@ -142,15 +143,15 @@ func TestAnOvertakenEditAndADeleteReachTheDevice(t *testing.T) {
 	// A second handle lets another edit commit between this edit's reserve and its statement.
 	slow, newer, cursor := openGorm(), m, int64(0)
 	slow.Callback().Raw().Before("gorm:raw").Register("overtake", func(*gorm.DB) {
-		expect(t, "newer edit", s.saveOne(ctx, newer), nil)
+		expect(t, "newer edit", s.SaveOne(ctx, newer), nil)
 		newer, cursor = receive(t, newer, 0)
 	})
 	m.Body = "committed last"
-	expect(t, "edit", s.save(slow, m), nil)
+	expect(t, "edit", s.Save(slow, m), nil)
 	m, cursor = receive(t, m, cursor)
 	expect(t, "number", m.Seq, newer.Seq)
 	m.Deleted = true
-	expect(t, "delete", s.saveOne(ctx, m), nil)
+	expect(t, "delete", s.SaveOne(ctx, m), nil)
 	receive(t, m, cursor)
 }
 
@@ -158,17 +159,17 @@ func TestALateCommitIsRenumberedForAReaderThatHasPassedIt(t *testing.T) {
 	ctx, s, m := t.Context(), withGorm, newMessage()
 	var cursor int64
 	commitSlowly := func(_ context.Context, run func(*gorm.DB) error) error {
-		return s.db.Transaction(func(tx *gorm.DB) error {
+		return s.DB.Transaction(func(tx *gorm.DB) error {
 			err := errors.Join(run(tx), tx.Take(&m).Error)
-			cursor = must(s.client.WaitStable(ctx, seqsvr.Key(m.Inbox), m.Seq-1, patience))
+			cursor = must(s.Client.WaitStable(ctx, seqsvr.Key(m.Inbox), m.Seq-1, patience))
 			return err
 		})
 	}
 	err := seqsvr.Transaction(ctx, commitSlowly, func(ctx context.Context, tx *gorm.DB) error {
-		return s.save(tx.WithContext(ctx), m)
+		return s.Save(tx.WithContext(ctx), m)
 	})
 	expect(t, "late", errors.Is(err, seqsvr.ErrLate), true)
-	expect(t, "renumber", s.renumberIfLate(ctx, m, err), nil)
+	expect(t, "renumber", s.RenumberIfLate(ctx, m, err), nil)
 	receive(t, m, cursor)
 }
 
@@ -191,14 +192,14 @@ func TestTheServerAcceptsTheSettlesOfAFullScope(t *testing.T) {
 
 func TestAFeedOnGormRaisesTheMark(t *testing.T) {
 	ctx, s, m := t.Context(), withGorm, newMessage()
-	must(withPgx.db.Exec(ctx, string(must(os.ReadFile("../../../../mark/mark-postgresql.sql")))))
-	must(withPgx.db.Exec(ctx, `CALL seqsvr_mark.protect('inboxes', 'messages', 'inbox', 'seq', '')`))
-	defer withPgx.db.Exec(ctx, `CALL seqsvr_mark.unprotect('inboxes', 'messages')`)
-	s.inboxes = must(seqsvr.NewFeed(s.client, inboxOptions(s.db)))
+	must(withPgx.DB.Exec(ctx, string(must(os.ReadFile("../../../../mark/mark-postgresql.sql")))))
+	must(withPgx.DB.Exec(ctx, `CALL seqsvr_mark.protect('inboxes', 'messages', 'inbox', 'seq', '')`))
+	defer withPgx.DB.Exec(ctx, `CALL seqsvr_mark.unprotect('inboxes', 'messages')`)
+	s.inboxes = must(seqsvr.NewFeed(s.Client, inboxOptions(s.DB)))
 	m.Seq = must(s.post(ctx, m))
 	page := must(s.inboxes.Sync(ctx, m.Inbox, 0, 0))
 	expect(t, "page", fmt.Sprint(page), fmt.Sprintf("{[%v] %d r%[2]d false}", m, m.Seq))
-	err := s.db.Model(&m).Update("body", "unnumbered").Error
+	err := s.DB.Model(&m).Update("body", "unnumbered").Error
 	rejection, isRejection := errors.AsType[*pgconn.PgError](err)
 	expect(t, fmt.Sprint(err), isRejection && rejection.Code == "40001", true)
 }
@@ -208,13 +209,13 @@ func TestEachTenantGetsItsOwnRowsUnderRowLevelSecurity(t *testing.T) {
 	for _, id := range []string{"acme", "zenith"} {
 		must(s.post(ctx, message{Inbox: inbox, ID: id}))
 	}
-	must(withPgx.db.Exec(ctx, `CREATE ROLE reader LOGIN; GRANT SELECT ON messages TO reader;
+	must(withPgx.DB.Exec(ctx, `CREATE ROLE reader LOGIN; GRANT SELECT ON messages TO reader;
 		ALTER TABLE messages ENABLE ROW LEVEL SECURITY;
 		CREATE POLICY own_rows ON messages USING (id = current_setting('app.tenant'))`))
 	t.Setenv("PGUSER", "reader")
-	feed := must(seqsvr.NewFeed(s.client, tenantOptions(openGorm())))
+	feed := must(seqsvr.NewFeed(s.Client, recipes.TenantOptions(openGorm())))
 	for _, tenant := range []string{"acme", "zenith"} {
-		own, pushed := context.WithValue(ctx, tenantKey{}, tenant), seqsvr.Page[message]{}
+		own, pushed := context.WithValue(ctx, recipes.TenantKey{}, tenant), seqsvr.Page[message]{}
 		err := feed.Follow(own, inbox, 0, func(page seqsvr.Page[message]) error { pushed = page; return errSpam })
 		expect(t, "follow", err, errSpam)
 		for _, page := range []seqsvr.Page[message]{must(feed.Sync(own, inbox, 0, 0)), pushed} {
