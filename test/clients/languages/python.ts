@@ -30,10 +30,10 @@ def without_library(begin, work=None, **options):
 `;
 
 export function python(): Language {
-  const examples = ['python', 'fastapi', 'django', 'flask', 'sqlalchemy'].map((name) => join(EXAMPLES, name));
+  const examples = ['python', 'fastapi', 'django', 'flask', 'sqlalchemy', 'databases'];
   const sources = [
     join(HERE, 'python'),
-    ...examples,
+    ...examples.map((name) => join(EXAMPLES, name)),
     join(LIBRARIES, 'python'),
     join(HERE, '../../scripts/site'),
     join(HERE, '../compat/programs/python'),
@@ -178,7 +178,7 @@ export async function buildCassandraInboxes(mode: 'blocking' | 'asyncio'): Promi
   const packages = join(WORK, 'python-stores');
   // The driver has no wheel for Python 3.15, and an optimized build takes minutes.
   await installRequirements(packages, join(HERE, 'python/stores.txt'), { CFLAGS: '-O0' });
-  const path = `PYTHONPATH=${packages}:${TOOLS}:${LIBRARY}`;
+  const path = `PYTHONPATH=${packages}:${TOOLS}:${LIBRARY}:${join(EXAMPLES, 'databases')}`;
   return ['env', path, 'python3', '-B', join(HERE, 'python/cassandra_inboxes.py'), mode];
 }
 

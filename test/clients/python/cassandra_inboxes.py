@@ -1,14 +1,14 @@
-"""Writes and syncs on Cassandra. stores.suite.ts describes its arguments and output."""
+"""Runs examples/databases/cassandra_log.py with the arguments and output of databases.suite.ts."""
 
 import asyncio
 import os
 import sys
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
 
+import cassandra_log
 import redis.asyncio
-from cassandra import ConsistencyLevel, InvalidRequest
-from cassandra.cluster import EXEC_PROFILE_DEFAULT, Cluster, ExecutionProfile, ResponseFuture
+from cassandra import InvalidRequest
+from cassandra.cluster import ResponseFuture
 
 import seqsvr
 import seqsvr.asyncio
@@ -17,28 +17,12 @@ MODE, WRITER_COUNT, SEND_COUNT, *INBOXES = sys.argv[1:]
 WRITERS = range(int(WRITER_COUNT))
 WAIT_S = 20
 
-profile = ExecutionProfile(consistency_level=ConsistencyLevel.LOCAL_QUORUM)
-hosts = os.environ["CASSANDRA_HOSTS"].split(",")
-cluster = Cluster(hosts, execution_profiles={EXEC_PROFILE_DEFAULT: profile})
-session = cluster.connect("chat")
-insert = session.prepare(
-    "INSERT INTO changes (inbox, seq, id, kind, body) VALUES (?, ?, ?, 'send', 'hello')"
-)
-select = session.prepare("SELECT seq, id FROM changes WHERE inbox = ? AND seq > ? LIMIT ?")
-select.fetch_size = 3  # Most reads then need several of the driver's pages.
-
-
-def store(id: str, seqs: list[int]) -> list[ResponseFuture]:
-    return [session.execute_async(insert, (*key, id)) for key in zip(INBOXES, seqs, strict=True)]
+cassandra_log.select.fetch_size = 3  # Most reads then need several of the driver's pages.
 
 
 def store_refused(seq: int) -> list[ResponseFuture]:
     invalid = "INSERT INTO changes (inbox, seq, missing) VALUES ('refused', %s, 1)"
-    return [session.execute_async(invalid, (seq,))]
-
-
-def read(inbox: str, after: int, limit: int) -> ResponseFuture:
-    return session.execute_async(select, (inbox, after, limit))
+    return [cassandra_log.session.execute_async(invalid, (seq,))]
 
 
 def ids_of(writer: int) -> list[str]:
@@ -61,7 +45,7 @@ class Device:
 
 
 def run_blocking(client: seqsvr.Client) -> None:
-    feed = client.feed(read)
+    feed = client.feed(cassandra_log.read)
 
     def sync(device: Device) -> None:
         while device.is_behind():
@@ -69,7 +53,7 @@ def run_blocking(client: seqsvr.Client) -> None:
 
     def send(ids: list[str]) -> None:
         for id in ids:
-            client.write_many(INBOXES, partial(store, id), repeatable=True)
+            cassandra_log.send(client, INBOXES, id, "hello")
 
     threads = ThreadPoolExecutor(len(INBOXES) + len(WRITERS))
     devices = threads.map(sync, map(Device, INBOXES))
@@ -84,7 +68,7 @@ def run_blocking(client: seqsvr.Client) -> None:
 
 
 async def run_async(client: seqsvr.asyncio.Client) -> None:
-    feed = client.feed(read)
+    feed = client.feed(cassandra_log.read)
 
     async def sync(device: Device) -> None:
         while device.is_behind():
@@ -92,7 +76,7 @@ async def run_async(client: seqsvr.asyncio.Client) -> None:
 
     async def send(ids: list[str]) -> None:
         for id in ids:
-            await client.write_many(INBOXES, partial(store, id), repeatable=True)
+            await cassandra_log.send(client, INBOXES, id, "hello")
 
     async with client:
         devices = asyncio.gather(*map(sync, map(Device, INBOXES)))
@@ -106,7 +90,7 @@ async def run_async(client: seqsvr.asyncio.Client) -> None:
     sys.exit("a refused insert was acknowledged")
 
 
-with cluster:
+with cassandra_log.cluster:
     if MODE == "asyncio":
         asyncio.run(
             run_async(seqsvr.asyncio.Client(redis.asyncio.from_url(os.environ["SEQSVR_URL"])))
