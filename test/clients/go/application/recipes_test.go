@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"os"
 	"strconv"
 	"strings"
@@ -198,7 +199,8 @@ func TestAFeedOnGormRaisesTheMark(t *testing.T) {
 	s.inboxes = must(seqsvr.NewFeed(s.Client, inboxOptions(s.DB)))
 	m.Seq = must(s.post(ctx, m))
 	page := must(s.inboxes.Sync(ctx, m.Inbox, 0, 0))
-	expect(t, "page", fmt.Sprint(page), fmt.Sprintf("{[%v] %d r%[2]d false}", m, m.Seq))
+	checksum := crc32.ChecksumIEEE([]byte(m.Inbox))
+	expect(t, "page", fmt.Sprint(page), fmt.Sprintf("{[%v] %d r%[2]d~%08x false}", m, m.Seq, checksum))
 	err := s.DB.Model(&m).Update("body", "unnumbered").Error
 	rejection, isRejection := errors.AsType[*pgconn.PgError](err)
 	expect(t, fmt.Sprint(err), isRejection && rejection.Code == "40001", true)
