@@ -46,7 +46,7 @@ export const ERRORS = {
   ABORTED: {
     definite: false,
     retryable: false,
-    doc: 'The caller cancelled the call through its AbortSignal. The `cause` of the error is the reason of that signal.',
+    doc: 'The caller cancelled the call through its AbortSignal. The `cause` is the reason that the signal gave.',
   },
   RESOURCE_EXHAUSTED: {
     definite: true,

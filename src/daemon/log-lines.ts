@@ -75,7 +75,7 @@ export const LINE_DOCS = {
     gatewayListening: { level: 'info', when: 'A port for applications is open.', fields: ['address', 'protocol'] },
     shareFull: {
       level: 'warn',
-      when: 'The node refused a call, because the caller already uses its whole share of the resource that `budget` names.',
+      when: 'The node refused a call, because its caller uses its whole share of the resource that `budget` names.',
       fields: ['budget', 'caller', 'leftOutCount'],
     },
     clusterReached: { level: 'info', when: 'A gateway has connected to its cluster.', fields: ['cluster'] },
@@ -465,7 +465,7 @@ export const ALLOC_EVENT_DOCS: DocsOf<AllocEvent> = {
     fields: ['section', 'epoch', `from`, 'pageCount', 'tookMs'],
   },
   handoffFellBack: {
-    when: "A section's counters did not arrive from its previous owner, so they all jump to the section's highest number.",
+    when: "A section's counters did not arrive from its previous owner, so all of them jump to its highest number.",
     fields: ['section', 'epoch', `from`, 'tookMs'],
   },
   handoffUnfinished: {

@@ -12,8 +12,8 @@ export const SCOPE_MUTANTS: readonly Mutant[] = [
   mutant('client-scope-misses-lazy-work', {
     rule: 'a lazy transaction inherits its scope',
     file: 'client/writing/scope.ts',
-    from: 'async () => await work()',
-    to: 'work',
+    from: 'async (): Promise<Result> => await work()',
+    to: 'work as () => Promise<Result>',
     test: ['client/writing/scope.test.ts', 'begins only when it is awaited'],
   }),
   mutant('client-scope-ignores-outer-scopes', {
