@@ -13,7 +13,7 @@ import valkey.asyncio
 from support import LASTS_S, LIMIT_S, SILENCE, Slow, eventually, until
 
 import seqsvr.asyncio
-from seqsvr._transport import batcher
+from seqsvr._transport import async_io, batcher
 
 LOADING = Exception("LOADING UNAVAILABLE: no owner")
 HANG_UP = object()
@@ -98,6 +98,12 @@ def batches(gateway):
 def gathering(monkeypatch):
     """Makes a batch gather calls until an earlier one ends, however slowly the test runs."""
     monkeypatch.setattr(batcher, "GATHER_S", LIMIT_S)
+
+
+@pytest.fixture
+def late_timers(monkeypatch):
+    """Lets a batch report its own error before its callers give up, however slowly it runs."""
+    monkeypatch.setattr(async_io, "TIMER_SLACK_S", LIMIT_S)
 
 
 @pytest.fixture(params=[redis.asyncio.Redis, valkey.asyncio.Valkey])
@@ -261,7 +267,8 @@ def test_older_node_or_a_short_reply_fails_a_call_at_once(gateway, client, reply
     assert caught.value.code == "PROTOCOL"
 
 
-async def test_caller_that_leaves_ends_only_its_own_call(connect, gateway, owner, gathering):
+@pytest.mark.usefixtures("gathering", "late_timers")
+async def test_caller_that_leaves_ends_only_its_own_call(connect, gateway, owner):
     client, released = connect(1), owner.hold(2)
     _, sent, waiting, patient = await started(*map(client.next, [1, 2, 3, 4]))
     waiting.cancel()

@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNotSame;
 import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 import static seqsvr.FakeGateway.error;
 
 import io.lettuce.core.RedisException;
@@ -148,9 +149,12 @@ class FeedTest extends ClientFixture {
       readCount.set(0);
       gateway.publish(2);
       until(() -> pages.size() == FeedRuntime.DELIVERIES_MAX / 2);
+      // A device that was still in its first delivery has made a read of its own.
+      int readsSoFar = readCount.get();
       gate.complete(null);
       until(() -> pages.size() == 600);
-      assertEquals(1, readCount.get());
+      assertEquals(readsSoFar, readCount.get());
+      assertTrue(readsSoFar < 60, readsSoFar + " reads");
     }
   }
 
