@@ -18,6 +18,7 @@ from collections.abc import (
 )
 from itertools import chain, islice
 from multiprocessing.pool import AsyncResult
+from types import FunctionType
 from typing import Any, TypeGuard
 
 from ._errors import DeadlineError, RolledBack, UsageError
@@ -28,6 +29,7 @@ _OTHER_COLLECTIONS = (dict, deque, frozenset, type({0: 0}.values()))
 """These, and a dict's keys, are searched only for work that has started."""
 END_ITEMS_MAX = 1_000
 """They may be whole tables, so they are searched only if this many items at an end include work."""
+_GENERATOR_FLAGS = inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
 
 Resolve = Callable[[object, float], Awaitable[object]]
 """Returns the value of a future or the like, and any other object unchanged."""
@@ -35,6 +37,9 @@ Resolve = Callable[[object, float], Awaitable[object]]
 
 def check_callback(name: str, callback: object, *, can_await: bool = False) -> None:
     """Raises UsageError if calling the function would not run its body."""
+    refused_flags = _GENERATOR_FLAGS | (0 if can_await else inspect.CO_COROUTINE)
+    if type(callback) is FunctionType and not callback.__code__.co_flags & refused_flags:
+        return  # The checks below would be a tenth of the cost of a write.
     if not callable(callback):
         raise UsageError(f"{name} must be a function, got {callback!r}")
     if inspect.isgeneratorfunction(callback) or inspect.isasyncgenfunction(callback):
@@ -45,6 +50,8 @@ def check_callback(name: str, callback: object, *, can_await: bool = False) -> N
 
 async def finish(resolve: Resolve, result: object, limit_s: float) -> None:
     """Waits for all the work that a callback returned, or raises UsageError if it cannot."""
+    if result is None:
+        return
     errors: list[Exception] = []
     try:
         for part in _parts_of(result):
@@ -175,10 +182,10 @@ def _parts_of(result: object, depth: int = 0) -> Iterator[object]:
         yield from filter(_has_started, list(result))
     if depth < NESTING_MAX and isinstance(result, dict) and _is_table(result.values(), depth + 1):
         return
-    if depth < NESTING_MAX and isinstance(result, list | tuple | set | dict):
+    if depth < NESTING_MAX and isinstance(result, (list, tuple, set, dict)):
         for item in list(result.values() if isinstance(result, dict) else result):
             yield from _parts_of(item, depth + 1)
-    elif not isinstance(result, str | int | None):
+    elif not isinstance(result, (str, int, type(None))):
         yield result
 
 

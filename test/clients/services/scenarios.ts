@@ -6,6 +6,7 @@ import { scaled } from '../../harness/slowdown.ts';
 import { pause, until } from '../../harness/until.ts';
 import { violation } from '../../harness/violation.ts';
 import { Device, keepStreaming, type Stream } from './device.ts';
+import { measureRequests } from './request-costs.ts';
 import { type Call, syncPath } from './routes.ts';
 import type { RunningService } from './running-service.ts';
 
@@ -225,6 +226,9 @@ const READING: Scenarios = {
     await device.poll(undefined, '&start=present');
     expect([device.resetCount, device.arrivals.at(-1)]).to.deep.equal([1, 'new']);
   },
+
+  'costs no more for an idle poll or a start at the present in a large inbox': ({ running }) =>
+    measureRequests(running),
 
   async 'resets a device that was offline during a purge, and no other'({ running, user }) {
     const { routes } = running;

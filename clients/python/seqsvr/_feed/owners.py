@@ -78,7 +78,7 @@ def _parse_answers(rows: Reply, cursors: dict[Counter, int]) -> dict[Counter, An
     answers: dict[Counter, Answer | SeqError] = {
         counter: Answer(cursor, cursor, None, now) for counter, cursor in cursors.items()
     }
-    by_name = {name_of(counter): counter for counter in cursors}
+    by_name = {name_of(counter): counter for counter in cursors} if rows else {}
     for row in rows or ():
         counter = by_name.get(text_of(row[0])) if len(cursors) > 1 else next(iter(cursors))
         if counter is None:

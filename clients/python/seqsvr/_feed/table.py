@@ -136,7 +136,7 @@ class Table:
 
 
 def check_seconds(name: str, value: object, *, least: float) -> None:
-    if not isinstance(value, int | float) or not least <= value <= WAIT_MAX_S:
+    if not isinstance(value, (int, float)) or not least <= value <= WAIT_MAX_S:
         raise ArgumentError(f"{name} must be {least} to {WAIT_MAX_S}, got {value!r}")
 
 
@@ -149,7 +149,7 @@ def copy_id(id: Id) -> Id:
 
 def encode_id(id: Id) -> tuple[str, bytes]:
     """Returns an id as the JSON that the mark's procedure reads, and as bytes."""
-    if isinstance(id, bytes | bytearray | memoryview):
+    if isinstance(id, (bytes, bytearray, memoryview)):
         return f'{{"hex":"{id.hex()}"}}', bytes(id)
     value = str(id) if isinstance(id, UUID) else plain(id)
     if type(value) not in (str, int):

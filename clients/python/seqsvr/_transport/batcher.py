@@ -55,7 +55,7 @@ async def request_in_batch(
                 text = f"no answer within {limit_s:.3g} s" if batch.is_sealed else NO_CONNECTION
                 raise batch.failure() or _error(pool, redis.TimeoutError, text)
             route, reply = batch.route, batch.replies[at]
-        if not isinstance(reply, bytes | str) or reply.isdigit():
+        if not isinstance(reply, (bytes, str)) or reply.isdigit():
             return reply
         if (text := text_of(reply)).startswith("!"):
             error = _parse_error(text[1:], pool)
@@ -236,7 +236,7 @@ def _has_room(batch: _Batch, call: bytes) -> bool:
 
 
 def _pack(words: Words, pool: Pool) -> bytes:
-    encoded = [it.encode() if type(it) is str else _encode(it, pool) for it in words]
+    encoded = [str(it).encode() if type(it) in (str, int) else _encode(it, pool) for it in words]
     return _WORD_END.join(encoded) + _CALL_END
 
 

@@ -91,8 +91,10 @@ class Commands:
     async def migrate(self, counters: Sequence[Counter]) -> None:
         """Advances a key above the counter `str(key)`, which saved records may have used."""
         for counter in counters:
+            if type(counter) is str or not isinstance(counter, str):
+                continue
             names = (str(counter), name_of(counter))
-            if not isinstance(counter, str) or names[0] == names[1] or names in self._migrated:
+            if names[0] == names[1] or names in self._migrated:
                 continue
             former, current = [int((await self.send("SEQ.CURRENT", "key", it))[0]) for it in names]
             if former > current:
@@ -147,11 +149,12 @@ class Commands:
         left_s = self.timeout_s + extra_s
         end = time.monotonic() + left_s
         failure: SeqError | None = None
-        refusal_timer = RefusalTimer(self.guard)
+        refusal_timer = None
         while True:
             try:
                 return await attempt(left_s)
             except SeqError as error:
+                refusal_timer = refusal_timer or RefusalTimer(self.guard)
                 if error.code not in RETRYABLE_CODES or refusal_timer.is_final(error):
                     raise
                 pause_s = _pause_s(error, is_first=failure is None)
@@ -196,6 +199,8 @@ def kind_of(counter: Counter) -> str:
 
 def plain(counter: Counter) -> Counter:
     """Returns the built-in value, because a subclass such as an enum may print as anything."""
+    if type(counter) in (str, int):
+        return counter
     if isinstance(counter, str):
         return str.__str__(counter)
     is_integer = isinstance(counter, numbers.Integral) and not isinstance(counter, bool)

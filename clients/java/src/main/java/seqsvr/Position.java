@@ -40,6 +40,7 @@ record Position(
   /** This keeps a resume at about 1 kB. The rows of later ranges are sent again. */
   static final int RESUME_RANGES_MAX = 200;
 
+  private static final Pattern SEPARATOR = Pattern.compile("[.-]");
   private static final Pattern NUMBER = Pattern.compile("(\\d{1,19})|r(\\d{1,19})~v");
 
   /** "The format of resume" in docs/reader-protocol.md explains the parts. */
@@ -113,7 +114,7 @@ record Position(
 
   private static Position parseResume(Matcher parts) {
     long cursor = Long.parseLong(parts.group(1));
-    String[] words = parts.group(2).split("[.-]");
+    String[] words = SEPARATOR.split(parts.group(2));
     var early = new TreeMap<Long, Long>();
     long last = cursor;
     int total = 0;
