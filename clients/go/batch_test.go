@@ -384,6 +384,8 @@ func TestUnderRandomFaultsEveryCallerGetsItsOwnReplyAndNoReservationStaysOpen(t 
 			}
 			callers.Wait()
 			time.Sleep(time.Minute)
+			g.lock.Lock()
+			defer g.lock.Unlock()
 			for id, isOpen := range owner.isOpen {
 				if isOpen {
 					t.Errorf("seed %d: the reservation %s is still open", seed, id)

@@ -19,6 +19,7 @@ from ._errors import (
     LateError,
     RolledBack,
     SeqError,
+    log,
 )
 from ._limiter import NEW_WAIT_MAX_S, REPEAT_WAIT_MAX_S, Limiter, Round
 from ._scope import BaseScope, current_scope, scope_of
@@ -265,8 +266,15 @@ async def _settle_now(ticket: Ticket, elapsed_s: float) -> list[str]:
         return await ticket.settle(elapsed_s)
     except asyncio.CancelledError:
         # A settle is safe to repeat, and a task to shield every one would cost as much as it does.
-        io.spawn(ticket.settle(elapsed_s))
+        io.spawn(_settle_unwatched(ticket, elapsed_s))
         raise
+
+
+async def _settle_unwatched(ticket: Ticket, elapsed_s: float) -> None:
+    try:
+        await ticket.settle(elapsed_s)
+    except SeqError as error:
+        log.warning("the settle of a cancelled write failed, so readers wait: %s", error)
 
 
 async def _check_and_settle(ticket: Ticket, check: VisibilityCheck, elapsed_s: float) -> list[str]:
