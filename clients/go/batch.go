@@ -34,6 +34,8 @@ type batch struct {
 	liveCount   int
 	// isDue says that the batch need not wait for further calls. isSealed says that none may join or leave.
 	isDue, isSealed bool
+	// isLarge says that it counts towards largeBatchesMax while it has a sender.
+	isLarge bool
 
 	// done is closed once replies or err is set. woken is closed then too, or at slowAt.
 	done, woken chan struct{}

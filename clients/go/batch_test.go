@@ -283,6 +283,21 @@ func TestReadersLeaveAConnectionToWritersWhoPassTheirQueue(t *testing.T) {
 	})
 }
 
+func TestARushOfPollsHasFewBatchesInFlightWhichAWriteNeedNotAwait(t *testing.T) {
+	rules := map[uint64]rule{}
+	for uid := range uint64(5_000) {
+		rules[uid+1] = rule{delay: tick}
+	}
+	testCrowd(t, redis.Options{PoolSize: 20}, rules, func(t *testing.T, c *crowd) {
+		c.poll(slices.Sorted(maps.Keys(rules))...)
+		time.Sleep(2 * time.Millisecond)
+		c.next(0, 9_000)
+		c.callers.Wait()
+		// Two lone polls and three large batches went before the write.
+		equal(t, slices.Index(c.batches, "9000"), 5)
+	})
+}
+
 func TestReadersAndWritersTakeTurnsOnOneConnectionInSeparateBatches(t *testing.T) {
 	testCrowd(t, oneConnection, map[uint64]rule{1: slow, 2: slow, 3: slow}, func(t *testing.T, c *crowd) {
 		c.next(tick, 1)

@@ -12,6 +12,10 @@ const (
 	// So a lone call never waits, and calls to a distant node do not wait for each other's round trips.
 	eagerBatchesMax = 2
 	gatherFor       = time.Millisecond
+	// Readers have at most largeBatchesMax in flight that exceed largeBytes. A node serves its connections in turn, so
+	// a write would otherwise wait for all the polls of devices that come online together.
+	largeBatchesMax = 3
+	largeBytes      = 4_000
 	// writersShare says that readers leave one in so many connections to writers, and at least one if there are two.
 	writersShare = 4
 	// receiptsShare says that the calls of slow owners use one in so many connections, and at least one.
@@ -38,6 +42,8 @@ type laneState struct {
 	lastCount, lastBytes int
 	// busyCount counts the batches that have a sender.
 	busyCount, busyMax int
+	// largeCount counts those of them that are large.
+	largeCount int
 }
 
 // sendQueue gathers the calls for one node into batches, and gives these to its senders. If all connections are busy,
@@ -160,7 +166,10 @@ func (q *sendQueue) nextOrExit(sent *batch) *batch {
 // takeAfter takes a nil batch from a sender that was idle.
 func (q *sendQueue) takeAfter(sent *batch) *batch {
 	if sent != nil {
-		q.states[sent.lane].busyCount--
+		state := &q.states[sent.lane]
+		if state.busyCount--; sent.isLarge {
+			state.largeCount--
+		}
 	}
 	defer q.dispatch()
 	return q.take()
@@ -190,11 +199,16 @@ func (q *sendQueue) take() *batch {
 		if len(state.waiting) == 0 || state.busyCount == state.busyMax {
 			continue
 		}
-		if b := state.waiting[0]; b.isDue || state.busyCount < eagerBatchesMax {
-			state.waiting = slices.Delete(state.waiting, 0, 1)
-			state.busyCount++
-			return b
+		b := state.waiting[0]
+		b.isLarge = b.lane == readersLane && len(b.packed) > largeBytes
+		if (!b.isDue && state.busyCount >= eagerBatchesMax) || (b.isLarge && state.largeCount == largeBatchesMax) {
+			continue
 		}
+		state.waiting = slices.Delete(state.waiting, 0, 1)
+		if state.busyCount++; b.isLarge {
+			state.largeCount++
+		}
+		return b
 	}
 	return nil
 }

@@ -343,6 +343,19 @@ async def test_readers_leave_a_connection_to_writers_who_pass_their_queue(connec
     assert await asyncio.gather(*polls) == [1, 2, 3, 4, 5]
 
 
+async def test_rush_of_polls_has_few_batches_in_flight(connect, owner):
+    client, uids = connect(20), range(1, 5_001)
+    released = threading.Event()
+    owner.fates = dict.fromkeys(map(str, uids), released)
+    polls = await started(*(client.stable(uid, 0) for uid in uids))
+    await eventually(lambda: len(owner.seen) > batcher.LARGE_BATCHES_MAX)
+    for uid in range(9_000, 9_020):
+        assert await client.next(uid) == uid
+    assert len([it for it in owner.seen if it in uids]) == 1 + batcher.LARGE_BATCHES_MAX
+    released.set()
+    assert await asyncio.gather(*polls) == list(uids)
+
+
 async def test_readers_and_writers_share_no_batch(connect, owner, batches):
     client, uids = connect(1), range(1, 10)
     await asyncio.gather(*(it for uid in uids for it in (client.stable(uid, 0), client.next(-uid))))

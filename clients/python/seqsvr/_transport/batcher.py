@@ -20,6 +20,10 @@ BATCH_CALLS_MAX = 1_000
 GATHER_S = 0.001
 """While a lane has a batch in flight, its next one gathers calls until that ends, or for this long.
 So a lone call never waits, and no call waits for the round trip of another."""
+LARGE_BYTES = 4_000
+LARGE_BATCHES_MAX = 2
+"""Beyond their first batch, readers have so many in flight that exceed LARGE_BYTES. A write would
+otherwise wait for all the polls of devices that come online together."""
 RECEIPTS_SHARE = 8
 """Beyond its first batch, a lane of receipts uses one in so many connections."""
 PATIENCE_SLACK_S = 0.01
@@ -101,6 +105,8 @@ class Lane:
         further_count = count // RECEIPTS_SHARE if self.route else count - 1
         self._eager = Slots(1)
         self._further = Slots(max(1, further_count))
+        is_limited = key is True and further_count > LARGE_BATCHES_MAX
+        self._large = Slots(LARGE_BATCHES_MAX) if is_limited else self._further
         self._lock = threading.RLock()
         self._open: _Batch | None = None
 
@@ -173,10 +179,12 @@ class Lane:
                     return
             await self._send(transport, batch, own_end or batch.end)
 
+        async def send_further() -> None:
+            slots = self._large if batch.size > LARGE_BYTES else self._further
+            await slots.run(send, await_further)
+
         try:
-            await self._eager.run(
-                lambda: send() if is_eager else self._further.run(send, await_further), gather
-            )
+            await self._eager.run(lambda: send() if is_eager else send_further(), gather)
         except redis.TimeoutError as error:
             self._finish(batch, error)
 

@@ -31,6 +31,14 @@ final class Batcher {
 
   private static final long GATHER_MS = 1;
 
+  /**
+   * Readers have at most so many batches in flight that exceed LARGE_BYTES. A node serves its
+   * connections in turn, so a write would otherwise wait for all devices that come online together.
+   */
+  static final int LARGE_BATCHES_MAX = 3;
+
+  private static final int LARGE_BYTES = 4_000;
+
   /** The calls of slow owners leave the other connections to new calls. */
   private static final int RECEIPT_BATCHES_MAX = Pool.REUSED_MAX / 8;
 
@@ -92,6 +100,7 @@ final class Batcher {
   private final class Lane {
     private final boolean isReader;
     private final Semaphore turns;
+    private final Semaphore largeTurns = new Semaphore(LARGE_BATCHES_MAX, true);
 
     /** The batch that takes further calls, or null. */
     private Batch open;
@@ -127,17 +136,21 @@ final class Batcher {
     }
 
     private void gatherAndSend(Batch batch) {
+      boolean isLarge = false;
       try {
         synchronized (this) {
           if (busyCount >= EAGER_BATCHES_MAX) wait(GATHER_MS);
           busyCount++;
+          isLarge = isReader && batch.sizeBytes > LARGE_BYTES;
         }
+        if (isLarge) largeTurns.acquireUninterruptibly();
         turns.acquireUninterruptibly();
         batch.replies.complete(exchange(batch));
       } catch (InterruptedException | RuntimeException | Error error) {
         batch.seal();
         batch.replies.completeExceptionally(error);
       }
+      if (isLarge) largeTurns.release();
       batch.woken.complete(null);
     }
 

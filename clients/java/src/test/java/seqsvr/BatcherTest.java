@@ -100,6 +100,18 @@ class BatcherTest extends ClientFixture {
   }
 
   @Test
+  void rushOfPollsHasFewBatchesInFlight() {
+    var key = Counter.key("k".repeat(Batcher.BYTES_MAX / 2));
+    gateway.script(
+        "SEQ.STABLE", Collections.nCopies(10, FakeGateway.SILENCE).toArray(String[]::new));
+    for (int at = 0; at < 10; at++) started(() -> client.stable(key, 0));
+    int sentMax = Batcher.EAGER_BATCHES_MAX + Batcher.LARGE_BATCHES_MAX;
+    while (gateway.calls("SEQ.STABLE").size() < sentMax) Thread.yield();
+    for (int at = 0; at < 20; at++) client.next(A);
+    assertEquals(sentMax, gateway.calls("SEQ.STABLE").size());
+  }
+
+  @Test
   void receiptsCollectASlowReplyWithoutARepeat() {
     gateway.script("SEQ.NEXT", "+?slow\r\n");
     gateway.script("?slow", "+?slow\r\n", bulks("7"));
