@@ -139,6 +139,8 @@ interface CallersOptions {
   readonly counterCount: number;
   /** Each load has keys of its own, because another's writes would end the idle polls. */
   readonly prefix: string;
+  /** Whether polls pass plain numbers, because the library is older than `resume`. */
+  readonly hasPlainCursors?: boolean;
 }
 
 export interface Callers {
@@ -149,13 +151,13 @@ export interface Callers {
 }
 
 /**
- * Starts a program that gets ADDRESS, LOAD, PREFIX and COUNTERS. For each line `CALLERS MS`, that many callers make
- * calls on random counters for that long. It answers with the number of calls, and ends if one fails.
+ * Starts a program that gets ADDRESS, LOAD, PREFIX, COUNTERS and RESUME_START. For each line `CALLERS MS`, that many
+ * callers make calls on random counters for that long. It answers with the number of calls, and ends if one fails.
  */
 export async function startCallers(stage: Stage, server: Server, options: CallersOptions): Promise<Callers> {
   const { command, load, counterCount, prefix } = options;
   const env = { ADDRESS: server.addresses[0]!, LOAD: load, PREFIX: prefix, COUNTERS: String(counterCount) };
-  const program = new Program(command, env);
+  const program = new Program(command, { ...env, RESUME_START: options.hasPlainCursors ? '' : 'r' });
   const { stop } = await stage.keep({ stop: () => program.kill() });
   const run = async (callerCount: number, seconds: number): Promise<number> => {
     program.write(`${callerCount} ${Math.round(1_000 * seconds)}`);

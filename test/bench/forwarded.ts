@@ -126,6 +126,7 @@ async function startBuilds(stage: Stage, systems: readonly string[]): Promise<Bu
         load,
         counterCount,
         prefix,
+        hasPlainCursors: system !== 'seqsvr',
       });
       if (library === 'Java') await program.run(JAVA_POOL.size, JAVA_POOL.growthSeconds);
       return program;

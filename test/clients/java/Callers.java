@@ -13,6 +13,7 @@ import seqsvr.SeqClient;
 final class Callers {
   private static final int COUNTER_COUNT = Integer.parseInt(System.getenv("COUNTERS"));
   private static final String PREFIX = System.getenv("PREFIX");
+  private static final String RESUME_START = System.getenv("RESUME_START");
 
   private interface Call {
     void run(int at) throws Exception;
@@ -46,7 +47,7 @@ final class Callers {
     if (load.equals("write")) return at -> write(client, at);
     // The previous release's library runs this too, so each resume has no suffix.
     String[] resumes = new String[COUNTER_COUNT];
-    for (int at = 0; at < COUNTER_COUNT; at++) resumes[at] = "r" + write(client, at);
+    for (int at = 0; at < COUNTER_COUNT; at++) resumes[at] = RESUME_START + write(client, at);
     Feed<String, Long> feed = client.feed((id, after, limit) -> List.of(), seq -> seq);
     return at -> feed.sync(PREFIX + at, resumes[at]);
   }

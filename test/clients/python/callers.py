@@ -38,7 +38,7 @@ def indexes_until(end: float) -> Iterator[int]:
 
 def call_of(client: object, plain: object, cursors: list[int], nothing: Callable) -> Callable:
     # The previous release's library runs this too, so each resume has no suffix.
-    resumes = [f"r{cursor}" for cursor in cursors]
+    resumes = [os.environ["RESUME_START"] + str(cursor) for cursor in cursors]
     feed = client.feed(nothing)
     return {
         "next": lambda at: client.next(KEYS[at]),

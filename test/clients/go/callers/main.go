@@ -68,7 +68,7 @@ func connect(load string) func(at int) {
 	// The previous release's library runs this too, so each resume has no suffix.
 	resumes := make([]string, inboxCount)
 	for at := range resumes {
-		resumes[at] = fmt.Sprint("r", write(at))
+		resumes[at] = fmt.Sprint(os.Getenv("RESUME_START"), write(at))
 	}
 	return func(at int) { must(feed.Sync(ctx, keys[at], resumes[at], 0)) }
 }
