@@ -168,7 +168,8 @@ func (c *Client) deliver(ctx context.Context, cmd command, grace time.Duration) 
 	var reply any
 	var err error
 	isDone := detach(ctx, grace, func(ctx context.Context) {
-		if reply, err = c.exchange(ctx, cmd); err != nil && !isWrongNode(err) {
+		// A wrong or older node has reserved nothing.
+		if reply, err = c.exchange(ctx, cmd); err != nil && !isWrongNode(err) && Code(err) != "PROTOCOL" {
 			warn(cmd.words[0]+" failed, so readers may wait for the write timeout", err)
 		}
 	})

@@ -364,7 +364,7 @@ async def _within[T](limit_s: float, work: Work[T], target: Target | None = None
             if task.done():
                 break
         else:
-            raise redis.TimeoutError(f"no answer within {limit_s:.3g} s")
+            raise redis.TimeoutError("the node did not answer in time")
     except BaseException:
         _abandon(task)
         raise

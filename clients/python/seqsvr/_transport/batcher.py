@@ -56,7 +56,7 @@ async def request_in_batch(
         else:
             batch, at = await lane.join(io, transport, sent, end)
             if batch.replies is None or batch.replies[at] is None:
-                text = f"no answer within {limit_s:.3g} s" if batch.is_sealed else NO_CONNECTION
+                text = "the node did not answer in time" if batch.is_sealed else NO_CONNECTION
                 raise batch.failure() or _error(pool, redis.TimeoutError, text)
             route, reply = batch.route, batch.replies[at]
         if not isinstance(reply, (bytes, str)) or reply.isdigit():
