@@ -182,7 +182,7 @@ describe('the page "A message is late or missing"', function () {
       stage('names a late writer afterwards, and so does its own log', async () => {
         const late = (seq: bigint) => (rows.length === 1 ? delivered(seq) : pause(0)).then(() => store(seq));
         await client.key(key).write(late, { repeatable: true });
-        await expectSection('a-writer-is-slow', /stored again[^]*settled late[^]*cause: a writer was slow/);
+        await expectSection('a-writer-is-slow', /saved again[^]*settled late[^]*cause: a writer was slow/);
         expect(site.log()).to.include('reservationLate');
       });
 
