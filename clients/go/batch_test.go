@@ -3,6 +3,7 @@ package seqsvr_test
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -269,6 +270,26 @@ func TestAnOlderNodeOrAShortReplyFailsACallAtOnce(t *testing.T) {
 			equal(t, strings.Contains(err.Error(), text), true)
 		})
 	}
+}
+
+func TestAnOlderNodeCausesAWarningOnlyIfANumberWasReserved(t *testing.T) {
+	var log strings.Builder
+	defer slog.SetDefault(slog.Default())
+	slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
+	older := rule{reply: "-REFUSED unknown command 'SEQ.BATCH'\r\n"}
+	test(t, func(t *testing.T, g *gateway) {
+		g.on("SEQ.BATCH", older)
+		_, err := g.client.Write(t.Context(), inbox, func(int64) error { return nil })
+		equal(t, seqsvr.Code(err), "PROTOCOL")
+		equal(t, log.String(), "")
+	})
+	test(t, func(t *testing.T, g *gateway) {
+		_, _ = g.client.Write(t.Context(), inbox, func(int64) error {
+			g.on("SEQ.BATCH", older)
+			return nil
+		})
+		equal(t, strings.Contains(log.String(), "SEQ.SETTLE failed"), true)
+	})
 }
 
 func TestReadersLeaveAConnectionToWritersWhoPassTheirQueue(t *testing.T) {

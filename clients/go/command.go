@@ -168,8 +168,9 @@ func (c *Client) deliver(ctx context.Context, cmd command, grace time.Duration) 
 	var reply any
 	var err error
 	isDone := detach(ctx, grace, func(ctx context.Context) {
-		// A wrong or older node has reserved nothing.
-		if reply, err = c.exchange(ctx, cmd); err != nil && !isWrongNode(err) && Code(err) != "PROTOCOL" {
+		reply, err = c.exchange(ctx, cmd)
+		// A cancel by id follows a failed reserve, which an older node has refused in the same way.
+		if err != nil && !isWrongNode(err) && (cmd.words[1] != "ID" || Code(err) != "PROTOCOL") {
 			warn(cmd.words[0]+" failed, so readers may wait for the write timeout", err)
 		}
 	})
