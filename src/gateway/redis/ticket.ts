@@ -10,7 +10,7 @@ const UNORDERED_PREFIX = 'unordered-';
 const HEAD = /^([\w-]{1,128})\.(\d{1,10})(?=:)/;
 /** The longest key has 683 characters in base64url. */
 const COUNTER = /:(\d{1,19})\.(?:u(\d{1,20})|k([\w-]{1,683}))/y;
-/** Saves every ticket a buffer of its own. */
+/** All tickets convert their keys in this buffer, which is cheaper than allocating one for each. */
 const keyBytes = Buffer.alloc(KEY_BYTES_MAX);
 
 /** Everything that is needed to end the reservations of one SEQ.RESERVE. The writer keeps it, so gateways need not. */
