@@ -116,7 +116,7 @@ func (c patientContext) Deadline() (time.Time, bool) { return c.end.Add(silenceM
 
 // finish takes the result of SEQ.BATCH, and wakes the callers.
 func (b *batch) finish(reply any, err error) {
-	replies, _ := reply.([]any)
+	replies := b.repliesIn(reply)
 	switch {
 	case redis.HasErrorPrefix(err, "REFUSED unknown command"):
 		const text = "seqsvr: this library needs nodes of 0.13.0 or later, so upgrade %s first: %w"
@@ -139,6 +139,25 @@ func (b *batch) finish(reply any, err error) {
 	if b.slowTimer.Stop() {
 		close(b.woken)
 	}
+}
+
+// repliesIn gives each call its own item. One that begins with "=" has the numbers of several calls, which become
+// pointers into one slice, so that they cost no allocation each.
+func (b *batch) repliesIn(reply any) []any {
+	items, _ := reply.([]any)
+	replies := make([]any, 0, b.liveCount)
+	for _, item := range items {
+		text, _ := item.(string)
+		if !strings.HasPrefix(text, "=") {
+			replies = append(replies, item)
+			continue
+		}
+		numbers := strings.Split(text[1:], " ")
+		for at := range numbers {
+			replies = append(replies, &numbers[at])
+		}
+	}
+	return replies
 }
 
 // resultAt returns the reply to one call of a finished batch, or its receipt if the node is still working on it.

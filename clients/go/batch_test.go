@@ -272,6 +272,15 @@ func TestAnOlderNodeOrAShortReplyFailsACallAtOnce(t *testing.T) {
 	}
 }
 
+func TestOneItemOfAReplyCanHaveTheNumbersOfSeveralCalls(t *testing.T) {
+	testCrowd(t, oneConnection, map[uint64]rule{1: slow}, func(t *testing.T, c *crowd) {
+		c.next(tick, 1)
+		c.on("SEQ.BATCH", rule{reply: "*3\r\n+=2 3\r\n+4\r\n+=5\r\n"})
+		c.next(tick, 2, 3, 4, 5)
+		c.expectSent("1", "2 3 4 5")
+	})
+}
+
 func TestAnOlderNodeCausesAWarningOnlyIfANumberWasReserved(t *testing.T) {
 	var log strings.Builder
 	defer slog.SetDefault(slog.Default())

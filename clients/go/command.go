@@ -43,6 +43,9 @@ func (c *Client) number(ctx context.Context, verb string, counter Counter, args 
 	}
 	reply, err := c.exchange(ctx, command{append([]string{verb, counter.kind, counter.name}, args...), resendFor})
 	text, _ := reply.(string)
+	if shared, isShared := reply.(*string); isShared {
+		text = *shared
+	}
 	if number, isValid := parseNumber(text); isValid || err != nil {
 		return number, err
 	}

@@ -119,6 +119,7 @@ export async function startBehindGateways(
     tryServe: (operation, now, from) => server().local.tryServe(operation, now, from),
     explain: (request) => server().local.explain(request),
     adoptExchange: (stream, handlers) => server().adoptExchange(stream, handlers),
+    takeKeys: (keys, now) => server().local.takeKeys(keys, now),
     takeKey: (key, count, now) => server().local.takeKey(key, count, now),
   };
   const options = {

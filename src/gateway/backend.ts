@@ -74,6 +74,11 @@ export interface Local {
     count: number,
     now: Instant,
   ): number | bigint | undefined;
+  /** Does takeKey() with a count of 1 for up to 1,000 keys. A key that must be forwarded has no result. */
+  takeKeys(
+    keys: { readonly bytes: Buffer; readonly count: number; from(index: number): number; to(index: number): number },
+    now: Instant,
+  ): (number | bigint | undefined)[];
 }
 
 export interface BackendOptions extends BudgetHost {

@@ -249,6 +249,11 @@ async def test_calls_of_a_broken_batch_are_resent(connect, owner, batches):
     assert batches()[:2] == [[1], [2, 3, 4, 5]]
 
 
+async def test_one_item_of_a_reply_can_have_the_numbers_of_several_calls(connect, gateway):
+    gateway.script["SEQ.BATCH"] = [["=1"], ["=2 3", "4", "=5"]]
+    assert await asyncio.gather(*map(connect(1).next, "abcde")) == [1, 2, 3, 4, 5]
+
+
 async def test_batch_is_limited_in_calls_and_bytes(connect, gateway):
     for key, count_max in ("a", batcher.BATCH_CALLS_MAX), ("a" * 512, 30):
         gateway.batches.clear()

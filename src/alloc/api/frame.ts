@@ -1,8 +1,8 @@
 import type { Instant } from '../../base/clock.ts';
 import { SeqError } from '../../base/errors.ts';
-import { type NumericGeometry, offsetIn, sectionCountOf, toNumericGeometry } from '../../model/geometry.ts';
+import { type NumericGeometry, offsetIn, toNumericGeometry } from '../../model/geometry.ts';
 import type { SectionId, Slot } from '../../model/ids.ts';
-import { checkKeyBytes, keySlotOf, servedKeySlotsOf } from '../../model/keys.ts';
+import { checkKeyBytes, servedKeySlotsOf } from '../../model/keys.ts';
 import { OP_KIND, type OpsFrame } from '../../rpc/codec/exchange.ts';
 import { type TextColumn } from '../../rpc/codec/protobuf.ts';
 import { OPS_PER_FRAME_MAX } from '../../rpc/limits.ts';
@@ -11,6 +11,7 @@ import type { HotCounters } from '../counters/hot-counters.ts';
 import type { AllocNode } from '../node.ts';
 import type { CallOrigin, Confirmed } from '../types.ts';
 import { operationAt } from '../../service/codec.ts';
+import { countersAt, locateKeys, prefetch, SECTIONS, SLOTS } from './columns.ts';
 import { FREE_COUNT_MAX } from './limits.ts';
 import { PENDING_OPS_MAX, roomOf, SLOW_OPS_PER_TURN, SlowPath, type WaitingOp } from './pending-operations.ts';
 
@@ -23,14 +24,7 @@ const NO_FLOOR = -1;
 const STABILITY_OP_COST = 1 / 8;
 const NONE_WAITING: readonly WaitingOp[] = [];
 
-// The working columns of the frame that is being served. All servers share them, which is safe because serving and
-// encoding are synchronous. V8 compiles the address and length of a module's constant into the code that uses it.
 const UID_WORDS = new Uint32Array(2 * OPS_PER_FRAME_MAX);
-/** Negative for an operation that has no section. */
-const SECTIONS = new Int32Array(OPS_PER_FRAME_MAX);
-const SLOTS = new Int32Array(OPS_PER_FRAME_MAX);
-/** Where each operation's counter lies in the memory of its section. */
-const WORD_INDEXES = new Int32Array(OPS_PER_FRAME_MAX);
 
 interface FrameServeOptions {
   readonly now: Instant;
@@ -53,8 +47,6 @@ export class FrameServer {
   /** `undefined` until the first frame is served. */
   #grid: NumericGeometry | undefined;
   #pendingCount = 0;
-  /** Never read. Writing it keeps V8 from removing the reads in #prefetch(). */
-  prefetchSink = 0;
 
   constructor(node: AllocNode) {
     this.#node = node;
@@ -73,7 +65,7 @@ export class FrameServer {
     this.#grid ??= toNumericGeometry(this.#node.geometry);
     if (frame.keys === undefined) this.#locateUids(frame, this.#grid, from);
     else this.#locateKeys(frame.keys, from);
-    this.#prefetch(from, frame.opCount);
+    prefetch(this.#hotCounters, from, frame.opCount);
     const waiting = this.#serveOperations(frame, { now, confirmed, origin, from });
     this.#pendingCount += roomOf(waiting);
     return waiting;
@@ -137,28 +129,7 @@ export class FrameServer {
     const keySlots = table && servedKeySlotsOf(table);
     for (let index = from; index < keys.ends.length; index++) SECTIONS[index] = -1;
     if (table === undefined || keySlots === undefined) return;
-    const firstSection = sectionCountOf(table.geometry);
-    const end = firstInvalidKey(keys, from);
-    for (let index = from; index < end; index++) {
-      const keySlot = keySlotOf(keySlots, keys.bytes, keys.from(index), keys.to(index));
-      SECTIONS[index] = firstSection + Math.floor(keySlot / keySlots.slotsPerSection);
-      SLOTS[index] = keySlot % keySlots.slotsPerSection;
-    }
-  }
-
-  /**
-   * Reads the counters into the CPU cache. Each step from a section to its counter may miss the cache. The CPU overlaps
-   * the misses of one step in these short loops, whereas the main loop would pay for them one at a time.
-   */
-  #prefetch(from: number, end: number): void {
-    const hot = this.#hotCounters;
-    let sink = 0;
-    for (let index = from; index < end; index++) sink ^= countersAt(hot, SECTIONS[index] ?? -1)?.peekHeader() ?? 0;
-    for (let index = from; index < end; index++)
-      WORD_INDEXES[index] = countersAt(hot, SECTIONS[index] ?? -1)?.peekPage(SLOTS[index] ?? 0) ?? 0;
-    for (let index = from; index < end; index++)
-      sink ^= countersAt(hot, SECTIONS[index] ?? -1)?.peekWord(WORD_INDEXES[index] ?? 0) ?? 0;
-    this.prefetchSink ^= sink;
+    locateKeys({ geometry: table.geometry, keySlots }, keys, { from, end: firstInvalidKey(keys, from) });
   }
 
   /** Alternates between runs of the fast path and single operations of the slow path. */
@@ -237,11 +208,6 @@ export class FrameServer {
   #isConfirmed(confirmed: Confirmed, section: SectionId): boolean {
     return confirmed.get(section) === this.#node.sections.at(section);
   }
-}
-
-/** The bounds are checked first, because V8 deoptimises a read outside an array. */
-function countersAt(hot: readonly (HotCounters | undefined)[], section: number): HotCounters | undefined {
-  return section >= 0 && section < hot.length ? hot[section] : undefined;
 }
 
 function isPlain({ kinds }: OpsFrame, index: number): boolean {

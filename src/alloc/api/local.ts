@@ -8,10 +8,12 @@ import type { Operation, OperationOf, OperationType, Result, Results, StabilityR
 import type { RoutingTable } from '../../model/routing.ts';
 import { keySetOf } from '../../model/sets.ts';
 import type { ExplainCounterResponse } from '../../rpc/gen/seqsvr/v1/inspect.ts';
+import type { HotCounters } from '../counters/hot-counters.ts';
 import { type AllocNode } from '../node.ts';
 import type { CallOrigin, CounterLocation, LocatedOperation } from '../types.ts';
 import type { ExchangeStats } from './exchange-stream.ts';
 import type { ExplainRequest } from '../../service/inspect.ts';
+import { countersAt, type KeyColumn, locateKeys, prefetch, SECTIONS, SLOTS } from './columns.ts';
 import { explainCounter } from './explanation.ts';
 import { FREE_COUNT_MAX } from './limits.ts';
 
@@ -79,7 +81,7 @@ export class LocalOwner {
    * takes the fast path of FrameServer, and creates no string, object or bigint.
    */
   takeKey({ bytes, from, to }: KeyBytes, count: number, now: Instant): number | bigint | undefined {
-    const { node, isStrict, stats } = this.#options;
+    const { node, isStrict } = this.#options;
     const { table } = node;
     if (isStrict || table?.keySlots === undefined || !this.#servesKeys(table)) return undefined;
     const { slotsPerSection } = table.keySlots;
@@ -89,21 +91,51 @@ export class LocalOwner {
     const slot = (keySlot % slotsPerSection) as Slot;
     const counters = node.sections.hotCounters[section];
     if (counters === undefined || !node.isServingAt(now)) return undefined;
-    const distance =
-      count <= FREE_COUNT_MAX && counters.defaultHigh < SAFE_HIGH_MAX ? counters.take(slot, count, NO_FLOOR) : -1;
-    if (distance < 0)
+    const last = count <= FREE_COUNT_MAX ? takeHot(counters, slot, count) : undefined;
+    if (last === undefined)
       return this.tryServe({ type: 'next', counter: bytes.toString('utf8', from, to), count, floor: 0n }, now)?.last;
     node.stability.stamp(section, slot);
-    node.executor.handedOutCount += count;
-    stats.opCount += 1;
-    stats.answeredCount += 1;
-    stats.keyOpCount += 1;
-    return counters.defaultHigh * TWO_32 + counters.defaultLow + distance;
+    this.#countTaken(1, count);
+    return last;
+  }
+
+  /**
+   * Does takeKey() with a count of 1 for each of up to OPS_PER_FRAME_MAX valid keys, in the loops of FrameServer. They
+   * overlap the cache misses.
+   */
+  takeKeys(keys: KeyColumn & { readonly count: number }, now: Instant): (number | bigint | undefined)[] {
+    const { node, isStrict } = this.#options;
+    const { table } = node;
+    const { bytes, count } = keys;
+    if (isStrict || table?.keySlots === undefined || !this.#servesKeys(table) || !node.isServingAt(now)) return [];
+    const hot = node.sections.hotCounters;
+    locateKeys({ geometry: table.geometry, keySlots: table.keySlots }, keys, { from: 0, end: count });
+    prefetch(hot, 0, count);
+    const lasts: (number | bigint | undefined)[] = [];
+    for (let at = 0; at < count; at++) lasts.push(takeHot(countersAt(hot, SECTIONS[at] ?? -1), SLOTS[at] as Slot, 1));
+    let takenCount = 0;
+    for (let at = 0; at < count; at++) {
+      if (lasts[at] === undefined) continue;
+      node.stability.stamp(SECTIONS[at] as SectionId, SLOTS[at] as Slot);
+      takenCount += 1;
+    }
+    this.#countTaken(takenCount, takenCount);
+    for (let at = 0; takenCount < count && at < count; at++)
+      lasts[at] ??= this.takeKey({ bytes, from: keys.from(at), to: keys.to(at) }, 1, now);
+    return lasts;
   }
 
   /** See explainCounter(). */
   explain(asked: ExplainRequest): ExplainCounterResponse {
     return explainCounter(this.#options.node, asked, this.#options.clock.now());
+  }
+
+  #countTaken(opCount: number, numberCount: number): void {
+    const { node, stats } = this.#options;
+    node.executor.handedOutCount += numberCount;
+    stats.opCount += opCount;
+    stats.answeredCount += opCount;
+    stats.keyOpCount += opCount;
   }
 
   /** Does AllocNode.locate() without the native calls that convert a key to a buffer and back. */
@@ -134,6 +166,13 @@ export class LocalOwner {
       return void refusalOf(error);
     }
   }
+}
+
+/** Returns the last number, or `undefined` if that takes the slow path. The caller must stamp the counter. */
+function takeHot(counters: HotCounters | undefined, slot: Slot, count: number): number | undefined {
+  if (counters === undefined || counters.defaultHigh >= SAFE_HIGH_MAX) return undefined;
+  const distance = counters.take(slot, count, NO_FLOOR);
+  return distance < 0 ? undefined : counters.defaultHigh * TWO_32 + counters.defaultLow + distance;
 }
 
 /**

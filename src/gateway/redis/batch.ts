@@ -2,11 +2,11 @@ import type { Instant } from '../../base/clock.ts';
 import { invalid, show } from '../../base/errors.ts';
 import type { Target } from '../../client/routing/table.ts';
 import { requireBackend } from '../port.ts';
-import { COUNTER_COMMANDS } from './counter-commands.ts';
+import { admitIncrement, COUNTER_COMMANDS } from './counter-commands.ts';
 import type { PendingCall } from './parked-calls.ts';
 import type { GeneralCall, Increment, RedisCall } from './pipeline.ts';
 import { RECORD_COMMANDS } from './record-commands.ts';
-import { array, type Reply } from './reply.ts';
+import { array, bulk, type Reply } from './reply.ts';
 import type { RedisCommand, Session } from './session.ts';
 import { Words } from './words.ts';
 
@@ -29,6 +29,9 @@ const BATCHED_COMMANDS = Object.entries({ ...COUNTER_COMMANDS, ...RECORD_COMMAND
  */
 export const BATCH_COMMAND: RedisCommand = { usage: 'calls', arity: [1, 1], run: runBatch };
 
+/** A call's encoded reply, or the number that it has taken. */
+type Result = Reply | number | bigint;
+
 /** A call of a batch that could not be answered at once. */
 interface UnansweredCall {
   /** Its place among the replies. */
@@ -42,10 +45,16 @@ function runBatch(batch: Words, session: Session, now: Instant): Reply | RedisCa
   // Missing credentials concern the connection, so they fail the whole command.
   session.requireCredentials();
   const words = new PackedCalls(batch);
-  const replies: Reply[] = [];
+  const replies: Result[] = [];
   const waiting: UnansweredCall[] = [];
+  const keys = new PlainKeys(words.bytes);
   while (words.next()) {
     try {
+      if (isPlainNext(words, session)) {
+        admitIncrement(words, session, { at: 2, count: 1 });
+        keys.add(words, replies.push('') - 1);
+        continue;
+      }
       const receipt = words.takeReceipt();
       const parked = receipt === undefined ? undefined : session.host.parked.take(receipt);
       // A receipt may reach another node through a balancer. Every command is safe to repeat there.
@@ -56,12 +65,34 @@ function runBatch(batch: Words, session: Session, now: Instant): Reply | RedisCa
       replies.push(failureOf(error, session));
     }
   }
+  const lasts = keys.count === 0 ? [] : (session.host.backend?.local?.takeKeys(keys, now) ?? []);
+  for (let index = 0; index < keys.count; index++) {
+    const [at, last] = [keys.places[index] as number, lasts[index]];
+    if (last !== undefined) replies[at] = last;
+    else waiting.push({ at, receipt: undefined, call: { target: keys.text(index), count: 1, encode: bulk } });
+  }
   session.connection.onBatch(replies.length);
-  if (waiting.length === 0) return array(replies);
+  if (waiting.length === 0) return replyOf(replies);
   // A draining node must not take a caller that only collects its replies for an idle one.
   session.callCount += 1;
   const targets = waiting.flatMap(({ call }) => targetsOf(call));
   return { targets, isPoll: true, run: () => awaitReplies(replies, waiting, session) };
+}
+
+/** Such calls are served together. A connection with unfinished commands must keep their order for each counter. */
+function isPlainNext(words: Words, { pipeline }: Session): boolean {
+  return words.count === 3 && words.is(0, 'SEQ.NEXT') && words.isKeyword(1, 'KEY') && pipeline.depth === 0;
+}
+
+/** Joins consecutive numbers into one item, which costs a client far less to parse than an item for each. */
+function replyOf(results: readonly Result[]): Reply {
+  const items: Reply[] = [];
+  for (let at = 0; at < results.length;) {
+    const from = at;
+    while (at < results.length && typeof results[at] !== 'string') at += 1;
+    items.push(at === from ? (results[at++] as Reply) : `+=${results.slice(from, at).join(' ')}\r\n`);
+  }
+  return array(items);
 }
 
 function callOf(words: Words, session: Session, now: Instant): Reply | RedisCall {
@@ -90,7 +121,7 @@ function targetsOf(call: RedisCall | PendingCall): readonly Target[] {
   return 'target' in call ? [call.target] : call.targets;
 }
 
-async function awaitReplies(replies: Reply[], waiting: readonly UnansweredCall[], session: Session): Promise<Reply> {
+async function awaitReplies(replies: Result[], waiting: readonly UnansweredCall[], session: Session): Promise<Reply> {
   const { clock, drain, limits, parked } = session.host;
   const { holder } = session.call;
   const calls = waiting.map(({ call }) => ('onReply' in call ? call : start(call, session)));
@@ -102,7 +133,7 @@ async function awaitReplies(replies: Reply[], waiting: readonly UnansweredCall[]
     const call = calls[index] as PendingCall;
     replies[at] = call.reply ?? `+${parked.add(call, { holder, receipt: receipt ?? newReceipt(session) })}\r\n`;
   }
-  return array(replies);
+  return replyOf(replies);
 }
 
 function start(call: RedisCall, session: Session): PendingCall {
@@ -135,6 +166,39 @@ function untilAnswered(calls: readonly PendingCall[], limit?: (end: () => void) 
 
 function newReceipt({ host }: Session): string {
   return `?${requireBackend(host.backend, host).core.config.random.id128()}`;
+}
+
+/** The keys of a batch's plain calls of SEQ.NEXT, in place. */
+class PlainKeys {
+  readonly bytes: Buffer;
+  /** The place of each call among the replies. */
+  readonly places: number[] = [];
+  readonly #bounds: number[] = [];
+
+  constructor(bytes: Buffer) {
+    this.bytes = bytes;
+  }
+
+  get count(): number {
+    return this.places.length;
+  }
+
+  add(call: Words, place: number): void {
+    this.places.push(place);
+    this.#bounds.push(call.from(2), call.to(2));
+  }
+
+  from(index: number): number {
+    return this.#bounds[2 * index] as number;
+  }
+
+  to(index: number): number {
+    return this.#bounds[2 * index + 1] as number;
+  }
+
+  text(index: number): string {
+    return this.bytes.toString('utf8', this.from(index), this.to(index));
+  }
 }
 
 /** The words of one call after another, read in place. */

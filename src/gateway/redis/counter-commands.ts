@@ -9,6 +9,7 @@ import {
   RANGE_COUNT_MAX,
   type Results,
 } from '../../model/operation.ts';
+import type { Backend } from '../backend.ts';
 import { checkKeyAt, keyAt, targetAt, wholeAt } from './arguments.ts';
 import type { Words } from './words.ts';
 import type { RedisCall } from './pipeline.ts';
@@ -110,8 +111,7 @@ function answering(answer: number, names: string, syntax: Omit<RedisCommand, 'ru
 
 /** On the key's owner, this creates no string for the key, no bigint and no promise. */
 function increment(words: Words, session: Session, { at, count, encode, now }: KeyIncrement): Reply | RedisCall {
-  checkKeyAt(words, at);
-  const { local } = session.admit('next', costOf({ type: 'next', count }), () => [keyAt(words, at)]);
+  const { local } = admitIncrement(words, session, { at, count });
   const { pipeline } = session;
   const key = pipeline.depth === 0 ? undefined : keyAt(words, at);
   const isBusy = key !== undefined && pipeline.isBusy(key);
@@ -119,6 +119,12 @@ function increment(words: Words, session: Session, { at, count, encode, now }: K
     ? undefined
     : local?.takeKey({ bytes: words.bytes, from: words.from(at), to: words.to(at) }, count, now);
   return last === undefined ? { target: key ?? keyAt(words, at), count, encode } : encode(last);
+}
+
+/** Checks the key of a `next`, and authorizes and charges the call. */
+export function admitIncrement(words: Words, session: Session, { at, count }: Pick<KeyIncrement, 'at' | 'count'>): Backend {
+  checkKeyAt(words, at);
+  return session.admit('next', costOf({ type: 'next', count }), () => [keyAt(words, at)]);
 }
 
 function next(words: Words, session: Session, now: Instant): Reply | RedisCall {

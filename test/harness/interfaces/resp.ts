@@ -84,9 +84,11 @@ export class RespClient {
     return plain(await this.call(...command.split(' ')));
   }
 
-  /** Does say() for the calls of one SEQ.BATCH. */
+  /** Does say() for the calls of one SEQ.BATCH, and gives each call its own item. */
   async batch(calls: readonly string[]): Promise<Value> {
-    return plain(await this.call('SEQ.BATCH', packBatch(calls.map((call) => call.split(' ')))));
+    const reply = plain(await this.call('SEQ.BATCH', packBatch(calls.map((call) => call.split(' ')))));
+    if (!Array.isArray(reply)) return reply;
+    return reply.flatMap((item) => (typeof item === 'string' && item[0] === '=' ? item.slice(1).split(' ') : [item]));
   }
 
   /** Sends raw bytes and returns the next reply. */

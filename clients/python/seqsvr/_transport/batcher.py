@@ -221,18 +221,30 @@ async def _exchange(route: Route, calls: list[bytes], end: float) -> list[Reply]
     """Returns a list like `calls`, with None for those that were withdrawn."""
     words, left_s = ("SEQ.BATCH", b"".join(calls)), max(0, end - time.monotonic())
     try:
-        replies = await route.io.request(words, limit_s=left_s, block_s=0)
+        items = await route.io.request(words, limit_s=left_s, block_s=0)
     except or_valkey(redis.RedisError) as error:
         if str(error).startswith("REFUSED unknown command"):
             raise ResponseError(f"this library needs nodes of 0.13.0 or later: {error}") from error
         route.note_error(error)
         raise
-    if not isinstance(replies, list) or len(replies) != len(calls) - calls.count(b""):
-        raise InvalidResponse(f"unexpected reply to SEQ.BATCH: {replies!r:.200}")
+    replies = _replies_in(items) if isinstance(items, list) else []
+    if len(replies) != len(calls) - calls.count(b""):
+        raise InvalidResponse(f"unexpected reply to SEQ.BATCH: {items!r:.200}")
     if len(replies) == len(calls):
         return replies
     rest = iter(replies)
     return [next(rest) if it else None for it in calls]
+
+
+def _replies_in(items: list[Reply]) -> list[Reply]:
+    """Gives each call its own item. One that begins with "=" has the numbers of several calls."""
+    replies: list[Reply] = []
+    for item in items:
+        if isinstance(item, (bytes, str)) and text_of(item[:1]) == "=":
+            replies += map(int, item[1:].split())
+        else:
+            replies.append(item)
+    return replies
 
 
 async def _skip_wait(_turn: Latch[None]) -> None:

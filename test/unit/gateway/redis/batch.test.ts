@@ -3,7 +3,7 @@ import { SeqError } from '../../../../src/base/errors.ts';
 import { BATCH_CALLS_MAX, BATCH_WORDS_MAX } from '../../../../src/gateway/redis/batch.ts';
 import { REDIS_LIMITS, type RedisLimits } from '../../../../src/gateway/redis/limits.ts';
 import { backendTo } from '../../../harness/fixtures/backend.ts';
-import { plain, type RespClient } from '../../../harness/interfaces/resp.ts';
+import { packBatch, plain, type RespClient } from '../../../harness/interfaces/resp.ts';
 import { untilTrue } from '../../../harness/until.ts';
 import { VirtualClock } from '../../../harness/virtual-clock.ts';
 import { SERVERS } from '../../contract/servers.ts';
@@ -50,6 +50,32 @@ describe('SEQ.BATCH', () => {
         server.close();
       }
     });
+
+  it('joins the numbers of consecutive keys, and holds their readers as INCR does', async () => {
+    const server = await SERVERS['an AllocSvr']!();
+    const backend = backendTo(server.address, { local: server.local });
+    try {
+      const redis = (await start(backend, { limits: { holdMs: 15_000, batchWaitMs: 15_000 } })).connect();
+      for (const key of ['a', 'b', 'c']) await redis.say(`SEQ.SETTLE ${(await ticketOf(redis, key))} 1`);
+      const calls = ['a', 'b', 'a', '', 'a'].map((key) => ['SEQ.NEXT', 'KEY', key]);
+      const [first, refusal, last] = plain(await redis.call('SEQ.BATCH', packBatch(calls))) as string[];
+      expect([first, refusal?.[0], last]).to.deep.equal(['=2 2 3', '!', '=4']);
+      // A record may still appear under a plain number, so no cursor passes it yet.
+      expect(await redis.say('SEQ.STABLE KEY b 1')).to.deep.equal([]);
+      expect(await redis.say('SEQ.STABLE KEY c 0')).to.deep.equal([['c', '1']]);
+
+      const keys = { bytes: Buffer.from('a'), count: 1, from: () => 0, to: () => 1 };
+      const late = { monoMs: performance.now() + 3_600_000, wallMs: Date.now() + 3_600_000 };
+      expect(server.local!.takeKeys(keys, late), 'after the lease').to.deep.equal([]);
+    } finally {
+      await backend.close();
+      server.close();
+    }
+  });
+
+  async function ticketOf(redis: RespClient, key: string): Promise<string> {
+    return ((await redis.say(`SEQ.RESERVE KEY ${key}`)) as string[])[0]!;
+  }
 
   it('runs nothing of a batch that is cut off or too large', async () => {
     const { backend, requests } = manualBackend();

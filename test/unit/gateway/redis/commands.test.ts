@@ -348,7 +348,7 @@ describe('the commands of the Redis port', () => {
 
   it('counts INCR, but not PING, as activity while draining', async () => {
     const clock = new VirtualClock();
-    const local = { takeKey: () => 1, tryServe: () => undefined, explain: () => expect.fail() };
+    const local = { takeKey: () => 1, takeKeys: () => [], tryServe: () => undefined, explain: () => expect.fail() };
     const { gateway, connect } = await start(fakeBackend({}, { local }), { clock });
     const redis = connect();
     await redis.say('INCR i');
@@ -372,7 +372,7 @@ describe('the commands of the Redis port', () => {
     const { gateway, connect } = await start(
       fakeBackend(
         {},
-        { local: { takeKey: () => seqs.shift(), tryServe: () => undefined, explain: () => expect.fail() } },
+        { local: { takeKey: () => seqs.shift(), takeKeys: () => [], tryServe: () => undefined, explain: () => expect.fail() } },
       ),
     );
     const ioredis = new Redis(`redis://${gateway.address}`);

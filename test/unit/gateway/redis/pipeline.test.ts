@@ -90,6 +90,7 @@ describe('the pipeline of a Redis connection', () => {
   it('does not let a command overtake a forwarded one when its own node becomes the owner', async () => {
     let isOwner = false;
     const local = {
+      takeKeys: () => [],
       takeKey: () => (isOwner ? 77 : undefined),
       tryServe: () => (isOwner ? { last: 77n } : undefined),
     } as unknown as Local;

@@ -9,6 +9,7 @@ import io.lettuce.core.RedisLoadingException;
 import java.io.ByteArrayOutputStream;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.Collections;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Semaphore;
@@ -90,6 +91,17 @@ final class Batcher {
     return call.toByteArray();
   }
 
+  /** Gives each call its own item. One that begins with "=" has the numbers of several calls. */
+  private static List<?> repliesIn(List<?> items) {
+    var replies = new ArrayList<>();
+    for (Object item : items) {
+      if (item instanceof String text && text.startsWith("="))
+        Collections.addAll(replies, (Object[]) text.substring(1).split(" "));
+      else replies.add(item);
+    }
+    return replies;
+  }
+
   /** Returns what Lettuce would throw for the same error in a command of its own. */
   private static RedisException errorOf(String text) {
     if (text.startsWith("LOADING")) return new RedisLoadingException(text);
@@ -157,7 +169,7 @@ final class Batcher {
     /** Returns a reply for each call of a busy batch, and ends its turn. */
     private List<?> exchange(Batch batch) {
       try {
-        return batch.inPlaces(gateway.sendBatch(node, batch, isReader));
+        return batch.inPlaces(repliesIn(gateway.sendBatch(node, batch, isReader)));
       } finally {
         turns.release();
         synchronized (this) {

@@ -100,6 +100,15 @@ class BatcherTest extends ClientFixture {
   }
 
   @Test
+  void oneItemOfAReplyCanHaveTheNumbersOfSeveralCalls() throws Exception {
+    holdConnections();
+    var calls = Stream.generate(() -> started(() -> client.next(A))).limit(4).toList();
+    gateway.script("SEQ.BATCH", bulks("1"), bulks("1"), "*3\r\n+=2 3\r\n+4\r\n+=5\r\n");
+    releaseConnections();
+    for (int at = 0; at < calls.size(); at++) assertEquals(2 + at, calls.get(at).get());
+  }
+
+  @Test
   void rushOfPollsHasFewBatchesInFlight() {
     var key = Counter.key("k".repeat(Batcher.BYTES_MAX / 2));
     gateway.script(
