@@ -275,6 +275,9 @@ func TestAnOlderNodeOrAShortReplyFailsACallAtOnce(t *testing.T) {
 func TestOneItemOfAReplyCanHaveTheNumbersOfSeveralCalls(t *testing.T) {
 	testCrowd(t, oneConnection, map[uint64]rule{1: slow}, func(t *testing.T, c *crowd) {
 		c.next(tick, 1)
+		c.gateway.lock.Lock()
+		c.script = nil
+		c.gateway.lock.Unlock()
 		c.on("SEQ.BATCH", rule{reply: "*3\r\n+=2 3\r\n+4\r\n+=5\r\n"})
 		c.next(tick, 2, 3, 4, 5)
 		c.expectSent("1", "2 3 4 5")

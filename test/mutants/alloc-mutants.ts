@@ -855,10 +855,24 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   }),
   mutant('owner-key-counted-for-uid', {
     rule: 'a key never uses the counter of a uid',
-    file: 'alloc/api/frame.ts',
-    from: 'const firstSection = sectionCountOf(table.geometry);',
+    file: 'alloc/api/columns.ts',
+    from: 'const firstSection = sectionCountOf(geometry);',
     to: 'const firstSection = 0;',
     test: ['alloc/api/keys.test.ts', 'compared by bytes and separate from uids'],
+  }),
+  mutant('owner-batch-not-stamped', {
+    rule: 'a plain number holds its readers',
+    file: 'alloc/api/local.ts',
+    from: 'node.stability.stamp(SECTIONS[at] as SectionId, SLOTS[at] as Slot);',
+    to: '',
+    test: ['gateway/redis/batch.test.ts', 'joins the numbers of consecutive keys'],
+  }),
+  mutant('owner-batch-ignores-lease', {
+    rule: 'an owner serves only within its lease',
+    file: 'alloc/api/local.ts',
+    from: ' || !node.isServingAt(now)) return [];',
+    to: ') return [];',
+    test: ['gateway/redis/batch.test.ts', 'joins the numbers of consecutive keys'],
   }),
   mutant('owner-key-frame-has-uids', {
     rule: 'a frame with keys has no uids for an older server to count',

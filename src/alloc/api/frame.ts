@@ -129,7 +129,8 @@ export class FrameServer {
     const keySlots = table && servedKeySlotsOf(table);
     for (let index = from; index < keys.ends.length; index++) SECTIONS[index] = -1;
     if (table === undefined || keySlots === undefined) return;
-    locateKeys({ geometry: table.geometry, keySlots }, keys, { from, end: firstInvalidKey(keys, from) });
+    const end = firstInvalidKey(keys, from);
+    locateKeys({ geometry: table.geometry, keySlots }, keys, { from, end });
   }
 
   /** Alternates between runs of the fast path and single operations of the slow path. */

@@ -120,7 +120,7 @@ export class LocalOwner {
       takenCount += 1;
     }
     this.#countTaken(takenCount, takenCount);
-    for (let at = 0; takenCount < count && at < count; at++)
+    for (let at = 0; at < count; at++)
       lasts[at] ??= this.takeKey({ bytes, from: keys.from(at), to: keys.to(at) }, 1, now);
     return lasts;
   }

@@ -30,7 +30,7 @@ const BATCHED_COMMANDS = Object.entries({ ...COUNTER_COMMANDS, ...RECORD_COMMAND
 export const BATCH_COMMAND: RedisCommand = { usage: 'calls', arity: [1, 1], run: runBatch };
 
 /** A call's encoded reply, or the number that it has taken. */
-type Result = Reply | number | bigint;
+type CallResult = Reply | number | bigint;
 
 /** A call of a batch that could not be answered at once. */
 interface UnansweredCall {
@@ -45,12 +45,14 @@ function runBatch(batch: Words, session: Session, now: Instant): Reply | RedisCa
   // Missing credentials concern the connection, so they fail the whole command.
   session.requireCredentials();
   const words = new PackedCalls(batch);
-  const replies: Result[] = [];
+  const replies: CallResult[] = [];
   const waiting: UnansweredCall[] = [];
+  // A connection with unfinished commands must keep their order for each counter, which the handlers do.
+  const local = session.pipeline.depth === 0 ? session.host.backend?.local : undefined;
   const keys = new PlainKeys(words.bytes);
   while (words.next()) {
     try {
-      if (isPlainNext(words, session)) {
+      if (local !== undefined && isPlainNext(words)) {
         admitIncrement(words, session, { at: 2, count: 1 });
         keys.add(words, replies.push('') - 1);
         continue;
@@ -65,7 +67,7 @@ function runBatch(batch: Words, session: Session, now: Instant): Reply | RedisCa
       replies.push(failureOf(error, session));
     }
   }
-  const lasts = keys.count === 0 ? [] : (session.host.backend?.local?.takeKeys(keys, now) ?? []);
+  const lasts = keys.count === 0 ? [] : (local?.takeKeys(keys, now) ?? []);
   for (let index = 0; index < keys.count; index++) {
     const [at, last] = [keys.places[index] as number, lasts[index]];
     if (last !== undefined) replies[at] = last;
@@ -79,13 +81,13 @@ function runBatch(batch: Words, session: Session, now: Instant): Reply | RedisCa
   return { targets, isPoll: true, run: () => awaitReplies(replies, waiting, session) };
 }
 
-/** Such calls are served together. A connection with unfinished commands must keep their order for each counter. */
-function isPlainNext(words: Words, { pipeline }: Session): boolean {
-  return words.count === 3 && words.is(0, 'SEQ.NEXT') && words.isKeyword(1, 'KEY') && pipeline.depth === 0;
+/** An owner serves such calls together. */
+function isPlainNext(words: Words): boolean {
+  return words.count === 3 && words.is(0, 'SEQ.NEXT') && words.isKeyword(1, 'KEY');
 }
 
 /** Joins consecutive numbers into one item, which costs a client far less to parse than an item for each. */
-function replyOf(results: readonly Result[]): Reply {
+function replyOf(results: readonly CallResult[]): Reply {
   const items: Reply[] = [];
   for (let at = 0; at < results.length;) {
     const from = at;
@@ -121,7 +123,11 @@ function targetsOf(call: RedisCall | PendingCall): readonly Target[] {
   return 'target' in call ? [call.target] : call.targets;
 }
 
-async function awaitReplies(replies: Result[], waiting: readonly UnansweredCall[], session: Session): Promise<Reply> {
+async function awaitReplies(
+  replies: CallResult[],
+  waiting: readonly UnansweredCall[],
+  session: Session,
+): Promise<Reply> {
   const { clock, drain, limits, parked } = session.host;
   const { holder } = session.call;
   const calls = waiting.map(({ call }) => ('onReply' in call ? call : start(call, session)));

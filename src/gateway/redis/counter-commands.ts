@@ -122,7 +122,11 @@ function increment(words: Words, session: Session, { at, count, encode, now }: K
 }
 
 /** Checks the key of a `next`, and authorizes and charges the call. */
-export function admitIncrement(words: Words, session: Session, { at, count }: Pick<KeyIncrement, 'at' | 'count'>): Backend {
+export function admitIncrement(
+  words: Words,
+  session: Session,
+  { at, count }: Pick<KeyIncrement, 'at' | 'count'>,
+): Backend {
   checkKeyAt(words, at);
   return session.admit('next', costOf({ type: 'next', count }), () => [keyAt(words, at)]);
 }

@@ -1,4 +1,5 @@
 import { expect } from 'chai';
+import { systemClock } from '../../../../src/base/clock.ts';
 import { SeqError } from '../../../../src/base/errors.ts';
 import { BATCH_CALLS_MAX, BATCH_WORDS_MAX } from '../../../../src/gateway/redis/batch.ts';
 import { REDIS_LIMITS, type RedisLimits } from '../../../../src/gateway/redis/limits.ts';
@@ -56,7 +57,7 @@ describe('SEQ.BATCH', () => {
     const backend = backendTo(server.address, { local: server.local });
     try {
       const redis = (await start(backend, { limits: { holdMs: 15_000, batchWaitMs: 15_000 } })).connect();
-      for (const key of ['a', 'b', 'c']) await redis.say(`SEQ.SETTLE ${(await ticketOf(redis, key))} 1`);
+      for (const key of ['a', 'b', 'c']) await redis.say(`SEQ.SETTLE ${await ticketOf(redis, key)} 1`);
       const calls = ['a', 'b', 'a', '', 'a'].map((key) => ['SEQ.NEXT', 'KEY', key]);
       const [first, refusal, last] = plain(await redis.call('SEQ.BATCH', packBatch(calls))) as string[];
       expect([first, refusal?.[0], last]).to.deep.equal(['=2 2 3', '!', '=4']);
@@ -65,7 +66,8 @@ describe('SEQ.BATCH', () => {
       expect(await redis.say('SEQ.STABLE KEY c 0')).to.deep.equal([['c', '1']]);
 
       const keys = { bytes: Buffer.from('a'), count: 1, from: () => 0, to: () => 1 };
-      const late = { monoMs: performance.now() + 3_600_000, wallMs: Date.now() + 3_600_000 };
+      const { monoMs, wallMs, uptimeMs } = systemClock.now();
+      const late = { monoMs: monoMs + 3_600_000, wallMs: wallMs + 3_600_000, uptimeMs: uptimeMs + 3_600_000 };
       expect(server.local!.takeKeys(keys, late), 'after the lease').to.deep.equal([]);
     } finally {
       await backend.close();

@@ -372,7 +372,14 @@ describe('the commands of the Redis port', () => {
     const { gateway, connect } = await start(
       fakeBackend(
         {},
-        { local: { takeKey: () => seqs.shift(), takeKeys: () => [], tryServe: () => undefined, explain: () => expect.fail() } },
+        {
+          local: {
+            takeKey: () => seqs.shift(),
+            takeKeys: () => [],
+            tryServe: () => undefined,
+            explain: () => expect.fail(),
+          },
+        },
       ),
     );
     const ioredis = new Redis(`redis://${gateway.address}`);
