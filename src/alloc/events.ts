@@ -106,7 +106,7 @@ export type AllocEvent =
   /** The current store addresses could not be saved. The next start may have only the configured ones. */
   | { readonly type: 'storesNotSaved'; readonly why: string }
   /** The counters file is invalid (uids will skip numbers), or it could not be removed (harmless). */
-  | { readonly type: 'countersRefused'; readonly why: string }
+  | { readonly type: 'countersRefused'; readonly why: string; readonly isHarmless?: boolean | undefined }
   /** A confirmation round for waiting STRICT calls succeeded. */
   | {
       readonly type: 'ownershipConfirmed';

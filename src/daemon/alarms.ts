@@ -41,8 +41,10 @@ export function allocAlarms(alarms: ActiveAlarms, clock: Clock): Observer<AllocE
       if (ms >= JUMP_MIN_MS)
         alarms.raise('CLOCK_JUMP', `a clock of this machine jumped (${kind}, ${Math.round(ms)}ms)`, clock.wallMs());
     },
-    countersRefused: ({ why }) =>
-      alarms.raise('CORRUPT', `saved counters were not believed, and uids jumped: ${why}`, clock.wallMs()),
+    countersRefused: ({ why, isHarmless }) => {
+      if (!isHarmless)
+        alarms.raise('CORRUPT', `saved counters were not believed, and uids jumped: ${why}`, clock.wallMs());
+    },
     floorAboveCurrent: ({ section, floor, current }) =>
       alarms.raise(
         'ORDER',

@@ -498,9 +498,9 @@ export const ALLOC_EVENT_DOCS: DocsOf<AllocEvent> = {
   },
   countersRefused: {
     when:
-      'The counters file is invalid, so uids will jump. ' +
-      'Also logged if the file could not be deleted, which is harmless.',
-    fields: ['why'],
+      'The counters file is invalid, so uids will jump. With `isHarmless`, the file only belongs to another cluster, ' +
+      'as after a restore, or could not be deleted.',
+    fields: ['why', 'isHarmless'],
   },
   ownershipConfirmed: {
     when: 'The stores confirmed ownership for a round of STRICT calls.',

@@ -94,7 +94,7 @@ export const BREAKS: readonly Break[] = [
     },
   },
   {
-    step: "If devices pass a page's `cursor` to a feed with early rows, wrap it in `resumeAt`",
+    step: 'let your server pass that number through `resumeAt`',
     findings: {},
     edits: [
       { programs: NODE_FEED_PROGRAMS, from: /^import \{ SeqClient as SameClient/m, to: '$&, resumeAt' },

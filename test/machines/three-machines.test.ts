@@ -79,6 +79,7 @@ describe('three machines from init --hosts', function () {
 
     run(`cp -r nodes/hosts unused\n${install}\n${check}`);
     await undisturbed(() => expectCluster(numbers));
+    expect(run('seqctl alarm list 2>&1')).not.to.include('CORRUPT');
     expect(run(commandsOf('Connect an application').at(-1)!)).to.match(/"seq":"\d{8,}"/);
     expect(machine(1).run('cat /etc/seqsvr/alloc.yaml')).to.include('raiseAhead: 50s');
     expect(machine(1).run('cat /var/lib/seqsvr/replaced-*/identity.json')).to.include(clusterId);

@@ -50,10 +50,7 @@ export class CountersFile implements SavedCounters {
     return (await stat(path)).size;
   }
 
-  async load({
-    clusterId,
-    uidCountOf,
-  }: Parameters<SavedCounters['load']>[0]): Promise<readonly SealedSection[] | { readonly refused: string }> {
+  async load({ clusterId, uidCountOf }: Parameters<SavedCounters['load']>[0]): ReturnType<SavedCounters['load']> {
     const path = join(this.#folder, FILE);
     let file: FileHandle | undefined;
     try {
@@ -61,8 +58,12 @@ export class CountersFile implements SavedCounters {
       const end = (await file.stat()).size - SHA_BYTES;
       if (!(await hasValidChecksum(file, end))) return { refused: `${path} is damaged or truncated` };
       const head = Buffer.from(this.#header(clusterId));
-      if (!(await read(file, { at: 0, length: head.length })).equals(head))
-        return { refused: `${path} does not belong to AllocSvr ${this.#owner} in cluster ${clusterId}` };
+      const found = await read(file, { at: 0, length: head.length });
+      if (!found.equals(head)) {
+        // A restore leaves the file of the old cluster behind, and its counters have jumped anyway.
+        const isHarmless = found.includes(MAGIC) && !found.includes(clusterId);
+        return { refused: `${path} does not belong to AllocSvr ${this.#owner} in cluster ${clusterId}`, isHarmless };
+      }
       return await readRecords(file, { start: head.length, end, uidCountOf });
     } catch (error) {
       return hasCode(error, 'ENOENT') ? [] : { refused: `${path} cannot be read: ${messageOf(error)}` };

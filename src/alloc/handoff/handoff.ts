@@ -51,7 +51,7 @@ export interface SavedCounters {
   load(whose: {
     readonly clusterId: string;
     readonly uidCountOf: (section: SectionId) => number;
-  }): Promise<readonly SealedSection[] | { readonly refused: string }>;
+  }): Promise<readonly SealedSection[] | { readonly refused: string; readonly isHarmless?: boolean }>;
   /** Removes the saved counters. Resolves with a reason if that fails. */
   remove(): Promise<string | undefined>;
 }
@@ -112,7 +112,8 @@ export class HandoffCoordinator {
   async loadSavedCounters(clusterId: string): Promise<void> {
     const { saved, observe, uidCountOf } = this.#options;
     const found = (await saved?.load({ clusterId, uidCountOf })) ?? [];
-    if ('refused' in found) return observe({ type: 'countersRefused', why: found.refused });
+    if ('refused' in found)
+      return observe({ type: 'countersRefused', why: found.refused, isHarmless: found.isHarmless });
     if (found.length === 0) return;
     observe({ type: 'countersFound', sectionCount: found.length });
     for (const sealed of found) {
@@ -191,7 +192,7 @@ export class HandoffCoordinator {
   /** Only frees space. A stale file is harmless, because no table has its digests any more. */
   async #removeCounters(): Promise<void> {
     const why = await this.#options.saved?.remove();
-    if (why !== undefined) this.#options.observe({ type: 'countersRefused', why });
+    if (why !== undefined) this.#options.observe({ type: 'countersRefused', why, isHarmless: true });
   }
 
   async #tryAll(sections: readonly SectionId[]): Promise<void> {

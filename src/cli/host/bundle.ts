@@ -68,7 +68,10 @@ export function hostBundle(args: HostBundleArgs, streams: Streams): Promise<numb
     if (args.isDryRun) return printDryRun(streams, args, { command: 'host bundle', change: `this writes ${folder}` });
     for (const bundle of bundles) writeBundle(args.out, bundle);
     print(streams.output, args.output, { kind: 'HostBundle', body: { bundle: folder, names }, table: `${folder}\n` });
-    streams.output.talk(`copy it to its machine, run its install.sh as root, and then: seqctl host add ${args.host}`);
+    streams.output.talk(
+      `copy it to its machine, run its install.sh as root, and then: seqctl host add ${args.host} ` +
+        '(with --replaces OLD if it replaces a machine)',
+    );
     return EXIT.ok;
   });
 }

@@ -143,6 +143,13 @@ describe('CountersFile', () => {
     expect(await refusal()).to.include('damaged');
   });
 
+  it('calls only the file of another cluster harmless, which a restore leaves behind', async () => {
+    await new CountersFile(folder, 'b' as AllocId).save(all, CLUSTER);
+    expect(await file.load(WHOSE)).to.include({ isHarmless: false });
+    await file.save(all, CLUSTER);
+    expect(await file.load({ ...WHOSE, clusterId: 'd'.repeat(32) })).to.include({ isHarmless: true });
+  });
+
   it('rejects an unreadable file, or one of another AllocSvr, cluster or section size', async () => {
     await new CountersFile(folder, 'b' as AllocId).save(all, CLUSTER);
     expect(await refusal()).to.include('does not belong to AllocSvr a');

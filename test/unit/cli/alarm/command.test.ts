@@ -23,6 +23,7 @@ describe('alarms of a node', () => {
     const board = new ActiveAlarms();
     const observe = allocAlarms(board, new VirtualClock());
     observe({ type: 'clockJumped', kind: 'wallBack', ms: 999 });
+    observe({ type: 'countersRefused', why: 'of another cluster', isHarmless: true });
     expect(told(board)).to.deep.equal([]);
     observe({ type: 'clockJumped', kind: 'wallBack', ms: 5_000.4 });
     observe({ type: 'countersRefused', why: 'torn' });
