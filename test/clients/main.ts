@@ -7,13 +7,13 @@ import '../harness/compile-cache.ts';
 import Reporter from '../harness/reporter.ts';
 import '../harness/built-package.ts';
 
-const USAGE = `node test/clients/main.ts [--short | --only TEXT | --except TEXT] [--suite NAME]
+const USAGE = `node test/clients/main.ts [--short | --only TEXT | --except TEXT...] [--suite NAME]
 
 Runs real Redis libraries, and our libraries and examples in Go, Java and Python, against real clusters.
 A language is skipped if its toolchain or registry is absent.
   --short   all but the cases marked "(long)"
   --only    the cases whose titles contain this text
-  --except  all but those cases
+  --except  all but those cases; it can be repeated
   --suite   only the file NAME.suite.ts
   --help    this`;
 const LONG = '(long)';
@@ -22,7 +22,7 @@ async function main(args: readonly string[]): Promise<number> {
   const [flag, text] = [{ type: 'boolean', default: false }, { type: 'string' }] as const;
   const { values } = parseArgs({
     args: [...args],
-    options: { short: flag, only: text, except: text, suite: text, help: flag },
+    options: { short: flag, only: text, except: { ...text, multiple: true }, suite: text, help: flag },
   });
   if (values.help) {
     console.log(USAGE);
@@ -30,9 +30,9 @@ async function main(args: readonly string[]): Promise<number> {
   }
   if ([values.short, values.only, values.except].filter(Boolean).length > 1)
     throw new Error('give only one of --short, --only and --except');
-  const except = values.short ? LONG : values.except;
+  const except = values.short ? [LONG] : values.except;
   const mocha = new Mocha({ reporter: Reporter, failZero: true });
-  if (except !== undefined) mocha.fgrep(except).invert();
+  if (except !== undefined) mocha.grep(new RegExp(except.map((it) => RegExp.escape(it)).join('|'))).invert();
   if (values.only !== undefined) mocha.fgrep(values.only);
   // identity.suite.ts starts its cases ahead of their tests, so it must know which are selected.
   process.env['SEQSVR_CLIENTS_ONLY'] = values.only ?? '';

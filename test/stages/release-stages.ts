@@ -90,14 +90,14 @@ const LIVE: Stage = {
 
 const CLIENTS: Stage = {
   name: 'clients',
-  // It builds with Maven.
-  serial: timed(clientsJob, { clients: 3.3 }),
+  // The first builds with Maven. Beside other jobs, 2,000 streams exceed the timeouts of their services' pools.
+  serial: timed(clientsJob, { clients: 3.3, 'services --only 2,000': 9 }),
   waiting: waiting(clientsJob, {
-    'services --except vanishes': [38, 0.7],
-    'feed --only Python': [8.5, 0.4],
-    'feed --only Java': [8, 0.4],
-    'feed --only Go': [4, 0.4],
-    'feed --only Node': [4, 0.3],
+    'services --except vanishes --except 2,000': [50, 0.5],
+    'feed --only Python': [25, 0.3],
+    'feed --only Java': [25, 0.3],
+    'feed --only Go': [13, 0.3],
+    'feed --only Node': [13, 0.2],
     python: [7, 0.5],
     java: [5, 0.5],
     go: [5, 1],
@@ -118,7 +118,7 @@ const CLIENTS: Stage = {
 
 const NEWEST_COMPAT = compatJobs(RELEASES.at(-1)!);
 
-/** What runs before every release, besides the gate. It should take about two hours on two slow cores. */
+/** What runs before every release, besides the gate. `--list` prints its estimated time. */
 export const RELEASE: readonly Stage[] = [
   SLOW_UNITS,
   { name: 'fuzz', parallel: timed(files, { 'fuzz/': 0.5 }) },
