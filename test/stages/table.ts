@@ -33,21 +33,17 @@ const UNIT: Stage = { name: 'unit', parallel: [...OTHER_UNITS, ...TEXT_UNITS] };
 
 const E2E: Stage = { name: 'e2e', serial: [files('live/e2e')] };
 
-/** The linters use the CPU time that the comparison with the newest release leaves. */
+/** These tests run scripts and probes with time limits, which would expire at the low priority of a parallel job. */
+const DEPLOYMENT_FILES = files(
+  'deployment files',
+  ...['chart', 'compose', 'hand-over', 'image', 'k8s', 'monitoring', 'systemd', 'text'].map((name) => `deploy/${name}`),
+);
+
+/** The linters use the CPU time that the serial jobs leave. */
 const CHECK: Stage = {
   name: 'check',
-  serial: [script('compat --short')],
-  parallel: [
-    files('clients/lint'),
-    script('check'),
-    files('machines/manual'),
-    files(
-      'deployment files',
-      ...['chart', 'compose', 'hand-over', 'image', 'k8s', 'monitoring', 'systemd', 'text'].map(
-        (name) => `deploy/${name}`,
-      ),
-    ),
-  ],
+  serial: [script('compat --short'), DEPLOYMENT_FILES],
+  parallel: [files('clients/lint'), script('check'), files('machines/manual')],
 };
 
 /** Each guarantee is tested on real processes here, while the simulator and the model checker use the spare CPU. */
