@@ -217,6 +217,16 @@ func TestTheCallsOfABrokenBatchAreResent(t *testing.T) {
 	})
 }
 
+func TestCallsThatFailTogetherShareThePauseBeforeTheirResend(t *testing.T) {
+	const loading, pause = "-LOADING UNAVAILABLE: no owner\r\n", 200 * time.Millisecond
+	rules := map[uint64]rule{1: {0, loading}, 2: {tick, loading}, 3: {3 * tick, loading}}
+	testCrowd(t, redis.Options{}, rules, func(_ *testing.T, c *crowd) {
+		c.next(pause, 1, 2)
+		c.next(3*tick+pause, 3)
+		c.callers.Wait()
+	})
+}
+
 func TestACallerThatLeavesEndsOnlyItsOwnCall(t *testing.T) {
 	options := redis.Options{PoolSize: 1, ContextTimeoutEnabled: true, ReadTimeout: time.Minute}
 	testCrowd(t, options, map[uint64]rule{1: slow, 2: {delay: 10 * time.Second}}, func(t *testing.T, c *crowd) {

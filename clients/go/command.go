@@ -70,7 +70,7 @@ func (c *Client) exchange(ctx context.Context, cmd command) (any, error) {
 		if hasTime() {
 			lastErr = err
 		}
-		sleep(ctx, min(pause, time.Until(end)))
+		c.pauses.wait(ctx, pause, end)
 	}
 	switch lastErr = c.nodes.explain(lastErr); {
 	case ctx.Err() == nil:

@@ -78,6 +78,7 @@ type Client struct {
 	follower *follower
 	limiter  limiter
 	delays   *delayLog
+	pauses   pauses
 	// release does the work of Close. It must not refer to the Client, which could then never be collected.
 	release func()
 	cleanup sync.Once
@@ -127,7 +128,9 @@ func (config Config) newClient(addresses ...string) (*Client, error) {
 	}
 	nodes := newNodes(id, addresses...)
 	follower := newFollower(nodes)
-	return &Client{config: config, nodes: nodes, follower: follower, delays: newDelayLog(), release: follower.stop}, nil
+	c := &Client{config: config, nodes: nodes, follower: follower, delays: newDelayLog(), release: follower.stop}
+	c.pauses.latest = map[time.Duration]pause{}
+	return c, nil
 }
 
 // Close ends all Follow calls, and the waits of WaitStable, with ErrClosed. It leaves the Redis client of New open.

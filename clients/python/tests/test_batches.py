@@ -14,6 +14,7 @@ from support import LASTS_S, LIMIT_S, SILENCE, Slow, eventually, until
 
 import seqsvr.asyncio
 from seqsvr._transport import async_io, batcher
+from seqsvr._transport.commands import RESEND_EVERY_S
 
 LOADING = Exception("LOADING UNAVAILABLE: no owner")
 HANG_UP = object()
@@ -247,6 +248,25 @@ async def test_calls_of_a_broken_batch_are_resent(connect, owner, batches):
     assert await asyncio.gather(*map(client.next, range(1, 6))) == list(range(1, 6))
     assert sorted(owner.seen) == [1, 2, 2, 3, 3, 4, 4, 5]
     assert batches()[:2] == [[1], [2, 3, 4, 5]]
+
+
+async def test_calls_of_a_failed_batch_share_the_timer_before_their_resend(
+    connect, owner, monkeypatch
+):
+    monkeypatch.setattr(batcher, "PAUSE_SHARE", 1)
+    client, loop, pauses_s = connect(1), asyncio.get_running_loop(), []
+    call_later = loop.call_later
+
+    def noting_pauses(delay_s, *args, **options):
+        if RESEND_EVERY_S / 2 < delay_s < 2 * RESEND_EVERY_S:
+            pauses_s.append(delay_s)
+        return call_later(delay_s, *args, **options)
+
+    await client.next(1)
+    monkeypatch.setattr(loop, "call_later", noting_pauses)
+    owner.fates.update({str(uid): LOADING for uid in range(2, 50)})
+    assert await asyncio.gather(*map(client.next, range(1, 50))) == list(range(1, 50))
+    assert len(pauses_s) <= 1 < owner.seen.count(49)
 
 
 async def test_one_item_of_a_reply_can_have_the_numbers_of_several_calls(connect, gateway):

@@ -28,6 +28,8 @@ RECEIPTS_SHARE = 8
 """Beyond its first batch, a lane of receipts uses one in so many connections."""
 PATIENCE_SLACK_S = 0.01
 """A thread sends a batch itself unless another of its callers would wait this much longer."""
+PAUSE_SHARE = 10
+"""A call joins a pause of which less than one in so many parts has passed."""
 _WORD_END, _CALL_END = b"\xfe", b"\xff"
 """UTF-8 has neither byte."""
 _ERROR_CLASSES: dict[str, type[Exception]] = {
@@ -68,6 +70,18 @@ async def request_in_batch(
         if not text.startswith("?"):
             return reply
         sent, key = text.encode() + _WORD_END + call, route
+
+
+async def pause_together(io: Io, length_s: float, end: float) -> None:
+    """Gives the calls that fail together, such as those of one batch, one timer until their resend.
+
+    It returns at `end` if that comes first.
+    """
+    lanes, own_end = io.lanes(), time.monotonic() + length_s
+    shared_end, gate = lanes.get("pause", (0, None))
+    if not gate or own_end - shared_end >= length_s / PAUSE_SHARE:
+        shared_end, gate = lanes["pause"] = own_end, io.new_gate()
+    await gate.wait(min(shared_end, end))
 
 
 class _Batch:

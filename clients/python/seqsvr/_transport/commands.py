@@ -20,7 +20,7 @@ from .._errors import (
     or_valkey,
     with_code,
 )
-from .batcher import request_in_batch
+from .batcher import pause_together, request_in_batch
 from .guard import Guard, RefusalTimer
 from .io import Io, Reply, Transport, Words
 
@@ -161,7 +161,10 @@ class Commands:
                 # An attempt that the deadline cut short says less than the one before it.
                 is_cut_short = isinstance(error, DeadlineError) and time.monotonic() >= end
                 failure = failure if failure and is_cut_short else error
-            await self.io.sleep(max(0, min(pause_s, end - time.monotonic())))
+            if pause_s == RESEND_EVERY_S:
+                await pause_together(self.io, pause_s, end)
+            else:
+                await self.io.sleep(max(0, min(pause_s, end - time.monotonic())))
             left_s = end - time.monotonic()
             if left_s <= 0:
                 if not isinstance(failure, WrongClusterError):

@@ -113,7 +113,7 @@ class Io(Transport, Protocol):
         """Returns None if a mock or a wrapper stands in for the application's Redis client."""
 
     def lanes(self) -> dict[object, Any]:
-        """Returns the batcher's lanes for the calling process or event loop."""
+        """Returns the batcher's lanes and its pause, for the calling process or event loop."""
 
     def new_gate(self) -> Gate: ...
 

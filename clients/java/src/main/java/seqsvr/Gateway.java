@@ -117,7 +117,7 @@ final class Gateway {
         return attempt.get();
       } catch (RedisException error) {
         if (!Errors.isTransient(error)) throw error;
-        retries.pauseAfter(error).sleep();
+        retries.pauseAfter(error);
         if (retries.isOver()) throw retries.reported;
       }
     }
