@@ -14,13 +14,15 @@ TIMEOUTS = {
     "keepalives_interval": 2,
 }
 # Overflow connections would be opened again for every burst of devices.
-POOL = {"pool_size": 15, "max_overflow": 0, "pool_timeout": QUERY_TIMEOUT_S, "pool_pre_ping": True}
+POOL = {"pool_size": 15, "max_overflow": 0, "pool_timeout": QUERY_TIMEOUT_S}
 URL = "postgresql+psycopg://"  # The driver reads PGHOST and the like.
 
-engine = create_async_engine(URL, connect_args=TIMEOUTS, **POOL)
+engine = create_async_engine(URL, connect_args=TIMEOUTS, pool_pre_ping=True, **POOL)
 Session = async_sessionmaker(engine)
-# Writers cannot exhaust this pool, which serves the visibility check.
-check_engine = create_async_engine(URL, connect_args=TIMEOUTS, **POOL)
+# Writers cannot exhaust this pool, which serves the checks of access and visibility.
+# The endpoint checks each stream's access before each page, so a check takes one round trip:
+# it has no transaction and no ping. After an outage, one check fails and renews this pool.
+check_engine = create_async_engine(URL, connect_args=TIMEOUTS, isolation_level="AUTOCOMMIT", **POOL)
 
 
 @event.listens_for(orm.Session, "after_begin")

@@ -1,5 +1,6 @@
 """An inbox service: it stores messages, and syncs them to devices."""
 
+import asyncio
 import logging
 import os
 import signal
@@ -10,11 +11,11 @@ from types import FrameType
 from typing import Annotated
 
 import redis.asyncio
-from database import Message, Session, User, check_engine, engine, migrate
+from database import QUERY_TIMEOUT_S, Message, Session, User, check_engine, engine, migrate
 from fastapi import Depends, FastAPI, HTTPException, Request
 from fastapi.responses import JSONResponse
 from pydantic import BaseModel
-from sqlalchemy import case, exc, exists, func, select, text, update
+from sqlalchemy import bindparam, case, exc, exists, func, select, text, update
 from sqlalchemy.dialects.postgresql import insert
 from sqlalchemy.ext.asyncio import AsyncSession
 from starlette.types import Scope
@@ -27,6 +28,9 @@ HAS_MARK = bool(os.environ.get("MARK"))
 # Change it after the database has lost commits, so that all devices start again.
 DATABASE_VERSION = os.environ.get("DATABASE_VERSION", "")
 RETRY = {"Retry-After": "1"}
+USER_BY_NAME = select(User.name, User.is_active).where(
+    func.lower(User.name) == func.lower(bindparam("name"))
+)
 log = logging.getLogger(__name__)
 
 
@@ -96,11 +100,10 @@ async def inbox_of(name: str) -> str | None:
     if "\0" in name or len(name.encode()) > NAME_MAX_BYTES:
         return None
     # This example registers and trusts everyone. Check the request's token here.
-    named = select(User.name, User.is_active).where(func.lower(User.name) == func.lower(name))
-    async with Session.begin() as session:
-        if (stored := (await session.execute(named)).first()) is None:
-            await session.execute(insert(User).values(name=name).on_conflict_do_nothing())
-            stored = (await session.execute(named)).one()
+    async with asyncio.timeout(QUERY_TIMEOUT_S), check_engine.connect() as connection:
+        if (stored := (await connection.execute(USER_BY_NAME, {"name": name})).first()) is None:
+            await connection.execute(insert(User).values(name=name).on_conflict_do_nothing())
+            stored = (await connection.execute(USER_BY_NAME, {"name": name})).one()
     return stored.name if stored.is_active else None
 
 
@@ -203,6 +206,7 @@ async def handle_seq_error(request: Request, error: seqsvr.SeqError) -> JSONResp
 
 @app.exception_handler(exc.OperationalError)  # A timeout, an outage, or the mark's rejection.
 @app.exception_handler(exc.TimeoutError)  # The pool has no free connection.
+@app.exception_handler(TimeoutError)  # The access check took too long.
 async def handle_database_error(request: Request, error: Exception) -> JSONResponse:
-    log.warning("the database failed: %s", error)
+    log.warning("the database failed: %r", error)
     return JSONResponse({"detail": "the database failed"}, 503, RETRY)

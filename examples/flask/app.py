@@ -2,12 +2,24 @@
 
 import os
 from collections.abc import Callable
+from contextlib import suppress
 
 import redis
-from database import DRIVER, NAME_MAX_CHARS, RAISE_MARKS, URL, Message, User, db, upsert
+from database import (
+    DRIVER,
+    NAME_MAX_CHARS,
+    RAISE_MARKS,
+    URL,
+    USER_BY_NAME,
+    Message,
+    User,
+    check_engine,
+    db,
+    upsert,
+)
 from flask import Flask, Request, abort, request
 from flask.typing import ResponseReturnValue
-from sqlalchemy import case, exc, func, select, update
+from sqlalchemy import case, exc, func, insert, select, update
 from sqlalchemy.orm import Session
 
 import seqsvr
@@ -52,20 +64,12 @@ def inbox_of(name: str) -> str | None:
     if "\0" in name or len(name) > NAME_MAX_CHARS:
         return None
     # This example registers and trusts everyone. Check the request's login here.
-    named = select(User).where(User.lower_name == func.lower(name))
-    if (user := db.session.scalar(named)) is None:
-        register(name)
-        user = db.session.scalars(named).one()
-    db.session.close()  # A write begins a transaction of its own.
+    with check_engine.connect() as connection:
+        if (user := connection.execute(USER_BY_NAME, {"name": name}).first()) is None:
+            with suppress(exc.IntegrityError):  # Another request has just registered this user.
+                connection.execute(insert(User).values(name=name))
+            user = connection.execute(USER_BY_NAME, {"name": name}).one()
     return user.name if user.is_active else None
-
-
-def register(name: str) -> None:
-    try:
-        db.session.add(User(name=name))
-        db.session.commit()
-    except exc.IntegrityError:  # Another request has just registered this user.
-        db.session.rollback()
 
 
 def authorize(request: Request) -> seqsvr.Access | None:

@@ -2,6 +2,7 @@
 
 import os
 
+import psycopg
 from flask_sqlalchemy import SQLAlchemy
 from sqlalchemy import (
     BigInteger,
@@ -11,9 +12,12 @@ from sqlalchemy import (
     Insert,
     String,
     Text,
+    bindparam,
+    create_engine,
     event,
     func,
     make_url,
+    select,
     text,
 )
 from sqlalchemy.dialects import mysql, postgresql
@@ -40,27 +44,40 @@ else:
     RAISE_MARKS = text("CALL seqsvr_mark.try_raise_inboxes(:batch)")
     TIMEOUTS = {
         "prepare_threshold": None,  # PgBouncer before 1.21 has no prepared statements.
+        "cursor_factory": psycopg.ClientCursor,  # It can send several statements as one query.
         # psycopg has no timeout for a reply. These notice a machine that has vanished.
         "tcp_user_timeout": QUERY_TIMEOUT_S * 1000,
         "keepalives_idle": 2,
         "keepalives_interval": 2,
     }
 
+OPTIONS = {
+    "connect_args": {"connect_timeout": QUERY_TIMEOUT_S, **TIMEOUTS},
+    "pool_timeout": QUERY_TIMEOUT_S,
+    "pool_size": 10,
+    "max_overflow": 0,  # Overflow connections would be opened again for every burst of devices.
+}
+db = SQLAlchemy(engine_options={**OPTIONS, "pool_pre_ping": True})
+# The endpoint checks each stream's access before each page, so that check takes one round trip:
+# it has no transaction and no ping. After an outage, one check fails and renews this pool.
+check_engine = create_engine(
+    URL.set(drivername=DRIVER),
+    isolation_level="AUTOCOMMIT",
+    skip_autocommit_rollback=True,
+    **OPTIONS,
+)
+
+if not IS_MARIADB:  # PgBouncer refuses a statement_timeout for the whole connection.
+    LIMIT = f"SET LOCAL statement_timeout = '{QUERY_TIMEOUT_S}s'"
+
     @event.listens_for(Session, "after_begin")
     def limit_statements(session: Session, transaction: object, connection: Connection) -> None:
-        """PgBouncer refuses a statement_timeout for the whole connection."""
-        connection.exec_driver_sql(f"SET LOCAL statement_timeout = '{QUERY_TIMEOUT_S}s'")
+        connection.exec_driver_sql(LIMIT)
 
-
-db = SQLAlchemy(
-    engine_options={
-        "connect_args": {"connect_timeout": QUERY_TIMEOUT_S, **TIMEOUTS},
-        "pool_timeout": QUERY_TIMEOUT_S,
-        "pool_pre_ping": True,
-        "pool_size": 15,
-        "max_overflow": 0,  # Overflow connections would be opened again for every burst of devices.
-    }
-)
+    @event.listens_for(check_engine, "do_execute")
+    def run_limited(cursor: psycopg.Cursor, sql: str, parameters: dict, context: object) -> bool:
+        cursor.execute(f"{LIMIT}; {sql}", parameters).nextset()  # They share a transaction.
+        return True
 
 
 class User(db.Model):
@@ -73,6 +90,11 @@ class User(db.Model):
     lower_name: Mapped[str | None] = mapped_column(
         String(NAME_MAX_CHARS), Computed("lower(name)", persisted=True), unique=True
     )
+
+
+USER_BY_NAME = select(User.name, User.is_active).where(
+    User.lower_name == func.lower(bindparam("name"))
+)
 
 
 class Message(db.Model):

@@ -25,8 +25,12 @@ if (!rows[0].known) await migration.query(tables!);
 await migration.query(`${timeout!.replace('app', 'CURRENT_USER')} SET statement_timeout = '8s'`);
 migration.release();
 
-const register = (name: string) =>
-  recipes.primary.query('INSERT INTO users (name) VALUES ($1) ON CONFLICT DO NOTHING', [name]);
+const registered = new Set<string>();
+async function register(name: string): Promise<void> {
+  if (registered.has(name)) return;
+  await recipes.primary.query('INSERT INTO users (name) VALUES ($1) ON CONFLICT DO NOTHING', [name]);
+  registered.add(name);
+}
 const sync = recipes.endpointFor(async ({ url }: IncomingMessage) => {
   const [, name] = ROUTE.exec(url!.split('?')[0]!) ?? [];
   return name && register(name).then(() => name);

@@ -191,13 +191,14 @@ const READING: Scenarios = {
       ? "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'"
       : "SELECT id FROM information_schema.processlist WHERE db = DATABASE() AND state LIKE '%lock%'";
     const isBlocked = async () => (await database.admin.query(blocked)).length > 0;
-    await whileLocked(running, routes.mark.table, async () => {
-      const poll = running.get(syncPath(user));
-      await until('the read waits for the lock', PROMPT_MS, async () => (await isBlocked()) || undefined);
-      await until('the read ends in the database', QUERY_LIMIT_MS, async () => !(await isBlocked()) || undefined);
-      const { status, headers } = await poll;
-      expect([status, Number(headers['retry-after']) > 0]).to.deep.equal([503, true]);
-    });
+    for (const table of [routes.mark.table, routes.usersTable])
+      await whileLocked(running, table, async () => {
+        const poll = running.get(syncPath(user));
+        await until('the read waits for the lock', PROMPT_MS, async () => (await isBlocked()) || undefined);
+        await until('the read ends in the database', QUERY_LIMIT_MS, async () => !(await isBlocked()) || undefined);
+        const { status, headers } = await poll;
+        expect([status, Number(headers['retry-after']) > 0]).to.deep.equal([503, true]);
+      });
     expect([await device.poll(), device.messages.size]).to.deep.equal([200, 1]);
   },
 
@@ -359,6 +360,7 @@ const STREAMING: Scenarios = {
         `        ${median.ms} ms to the last stream, ${median.reads} reads, ${median.packets} packets to the database`,
       );
       expect(median.reads).to.be.within(1, CHANNEL_STREAM_COUNT / 10);
+      expect(median.packets, 'about one round trip for each access check').to.be.below(1.2 * CHANNEL_STREAM_COUNT);
     } finally {
       for (const stream of streams) stream.close();
     }
