@@ -15,7 +15,7 @@ import { freeServePort, SERVE_OFFSETS, ServedNode } from '../harness/cluster/ser
 import { RespClient } from '../harness/interfaces/resp.ts';
 import { freePorts } from '../harness/ports.ts';
 import { Database, insert, outcomeOf, tryRaise } from '../harness/processes/mark-database.ts';
-import type { Product, SqlPool } from '../harness/processes/sql-pool.ts';
+import { type Product, SqlPool } from '../harness/processes/sql-pool.ts';
 import { type SqlServer, startSqlServer } from '../harness/processes/sql-server.ts';
 import { projectRoot } from '../harness/project-root.ts';
 import { skip } from '../harness/skip.ts';
@@ -89,6 +89,8 @@ describe('the page "A message is late or missing"', function () {
         void (db === undefined ? rows.push(seq) : await insert(db, seq, { inbox: key }));
       const send = (): Promise<bigint> => client.key(key).write((seq) => store(seq));
       const delivered = (seq: bigint) => until('the cursor has moved', LIMIT_MS, () => cursor >= seq || undefined);
+      const hasMessage = async (db: SqlPool, seq: bigint): Promise<boolean> =>
+        (await db.query(FIND_MESSAGE.replace('inbox/ada', key).replace('m-5', `id-${seq}`))).length > 0;
       const warned = () => until('the library has warned', LIMIT_MS, () => sectionIn(warnings.join()));
 
       /** Lets a device follow the inbox until the case ends, and waits until it has a first message. */
@@ -284,11 +286,27 @@ describe('the page "A message is late or missing"', function () {
         const seq = await client.key(key).write((reserved) => store(reserved, stuck));
         await warned();
         await expectSection('a-transaction-holds-the-mark', /none that the owner can see/);
-        const findMessage = () => pool!.query(FIND_MESSAGE.replace('inbox/ada', key).replace('m-5', `id-${seq}`));
-        expect(await findMessage()).to.have.length(0);
+        expect(await hasMessage(pool!, seq)).to.equal(false);
         await stuck.query('COMMIT');
-        expect(await findMessage()).to.have.length(1);
+        expect(await hasMessage(pool!, seq)).to.equal(true);
       });
+
+      if (start === startNode)
+        stageWithMark('finds the row only on the primary while a replica lags', async (database) => {
+          const { port, stop } = await database.server.startReplica!();
+          try {
+            await using replica = new SqlPool({ ...database.address, port });
+            await replica.query('SELECT pg_wal_replay_pause()');
+            const paused = "SELECT 1 WHERE pg_get_wal_replay_pause_state() = 'paused'";
+            await until('the replica has paused', LIMIT_MS, async () => (await replica.query(paused))[0]);
+            const seq = await send();
+            expect([await hasMessage(pool!, seq), await hasMessage(replica, seq)]).to.deep.equal([true, false]);
+            await replica.query('SELECT pg_wal_replay_resume()');
+            await until('both have the row', LIMIT_MS, async () => (await hasMessage(replica, seq)) || undefined);
+          } finally {
+            await stop();
+          }
+        });
 
       stageWithMark('names one stray INCR afterwards', async () => {
         const redis = site.redis();
