@@ -8,6 +8,8 @@ const { ADDRESS: address = '', TLS_FOLDER: folder = '' } = process.env;
 const read = (name: string): string => readFileSync(join(folder, name), 'utf8');
 const client = SeqClient.lazy({
   endpoints: [address],
+  // The default attempts last about 7 s, whatever the timeout. A slow machine needs longer to restart a node.
+  retry: { maxAttempts: 1_000 },
   ...(folder !== '' && { tls: { ca: read('ca.crt'), cert: read('client.crt'), key: read('client.key') } }),
 });
 
