@@ -96,6 +96,8 @@ export class RunningService {
   async crash(others: Env = {}): Promise<void> {
     process.kill(-this.#process!.pid, 'SIGKILL');
     await this.stop();
+    // A vanished socket would drop the packets of a new connection that gets the same port.
+    for (const socket of this.#vanished.splice(0)) socket.resetAndDestroy();
     await this.#launch?.(others);
   }
 
