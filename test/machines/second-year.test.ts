@@ -123,7 +123,7 @@ describe('three machines in their second year', function () {
   });
 
   it('refuse the bundle of a rehearsal', () => {
-    run(`${forReplacements(scriptOf('Back up'))}; cp backup/*.snap seq.snap`);
+    run(`${forReplacements(scriptOf('Back up'))}; cp "$(ls backup/*.snap | tail -1)" seq.snap`);
     const { clusterId } = JSON.parse(run('seqctl snapshot verify seq.snap -o json'));
     run(`seqctl snapshot restore seq.snap --bump auto --confirm ${clusterId} --rehearsal \\
       --out nodes --release ${RELEASE}.tgz --hosts 10.0.0.4; scp -r nodes/hosts/10.0.0.4.rehearsal 10.0.0.4:`);

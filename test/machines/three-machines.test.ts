@@ -41,7 +41,7 @@ describe('three machines from init --hosts', function () {
     expectSeq(/"seq":"(\d+)"/.exec(run(scriptOf('Connect an application')))?.[1], '1');
     await expectBackup(1);
     run(scriptOf('Watch the cluster'));
-    run(`${scriptOf('Back up')}; cp backup/*.snap seq.snap`);
+    run(`${scriptOf('Back up')}; cp "$(ls backup/*.snap | tail -1)" seq.snap`);
   });
 
   it('take over from a crashed process without waiting for its lease, and restart it', async () => {
