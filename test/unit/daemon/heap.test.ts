@@ -1,4 +1,4 @@
-import { getHeapStatistics, setFlagsFromString } from 'node:v8';
+import { GCProfiler, getHeapStatistics, setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { expect } from 'chai';
 import { sleep, systemClock } from '../../../src/base/clock.ts';
@@ -67,10 +67,14 @@ describe('the heap of an idle node', function () {
     const fullMb = usedMb();
     expect(needed).to.have.length(600_000);
     needed = undefined;
+    const profiler = new GCProfiler();
+    profiler.start();
     collectIncrementally();
     // V8 itself would look again after 8 s.
     for (let waits = 0; waits < 100 && usedMb() > fullMb - 25; waits += 1) await sleep(systemClock, 50);
-    expect(usedMb()).to.be.below(fullMb - 25);
+    const collections = profiler.stop().statistics.map(({ gcType }) => gcType);
+    expect(collections).to.include('MarkSweepCompact');
+    expect(usedMb(), `the heap after ${collections.join(', ')}`).to.be.below(fullMb - 25);
     expect('gc' in globalThis).to.equal(false);
   });
 });
