@@ -481,8 +481,10 @@ const ENDING: Scenarios = {
       if (at % 50 === 49)
         await until('the devices wait', CATCH_UP_LIMIT_MS, async () => {
           const [count, ended] = [await watchCount(), await Promise.race([...polls, Promise.resolve('none')])];
-          if (count <= at) throw new Error(`${count} of ${at + 1} wait, and the first poll to end got: ${ended}`);
-          return true;
+          if (count > at) return true;
+          const idle = streams.filter(({ hasEnded, events }) => hasEnded || events.length === 0);
+          const shown = JSON.stringify(idle.map(({ status, hasEnded, text }) => ({ status, hasEnded, text })));
+          throw new Error(`${count} of ${at + 1} wait. The first poll to end got: ${ended}. Idle streams: ${shown}`);
         });
       const openedCount = running.connectionCount - connectionsBefore;
       expect(openedCount, `connections opened for ${at + 1} devices`).to.be.at.most(POOLED_CONNECTIONS_MAX);

@@ -9,6 +9,7 @@ import jakarta.servlet.http.HttpServlet;
 import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
 import java.util.Objects;
+import java.util.concurrent.CompletableFuture;
 import java.util.function.UnaryOperator;
 
 /**
@@ -20,6 +21,9 @@ import java.util.function.UnaryOperator;
  */
 public final class SyncServlet<Id, Row> extends HttpServlet {
   private static final long serialVersionUID = 1;
+
+  /** How long the container waits for the interrupted thread of a request that has failed. */
+  private static final long THREAD_END_WAIT_MS = 1_000;
 
   /**
    * Says who reads which id. A device starts again when the user, the id or the version changes.
@@ -91,6 +95,7 @@ public final class SyncServlet<Id, Row> extends HttpServlet {
     Runnable serve = context.apply(exchange::serve);
     AsyncContext async = request.startAsync(request, response);
     async.setTimeout(0); // The exchange limits each of its waits.
+    var threadEnd = new CompletableFuture<Void>();
     Thread thread =
         Thread.ofVirtual()
             .name("seqsvr-sync")
@@ -99,12 +104,10 @@ public final class SyncServlet<Id, Row> extends HttpServlet {
                 serve.run();
               } finally {
                 if (exchange.end()) complete(async);
+                threadEnd.complete(null);
               }
             });
-    async.addListener(
-        new Departure(() -> {
-          if (exchange.end()) thread.interrupt();
-        }));
+    async.addListener(new Departure(exchange, thread, threadEnd));
     thread.start();
   }
 
@@ -118,15 +121,22 @@ public final class SyncServlet<Id, Row> extends HttpServlet {
   }
 
   /** The container ends a request by itself once its device has gone. */
-  private record Departure(Runnable end) implements AsyncListener {
+  private record Departure(Exchange<?, ?> exchange, Thread thread, CompletableFuture<?> threadEnd)
+      implements AsyncListener {
     @Override
     public void onComplete(AsyncEvent event) {
-      end.run();
+      if (exchange.end()) thread.interrupt();
     }
 
+    /**
+     * Tomcat calls this while the failed write is still running, and reuses the response
+     * afterwards. That write must end FIRST, or its failure reaches an unrelated request.
+     */
     @Override
     public void onError(AsyncEvent event) {
-      end.run();
+      if (exchange.end()) thread.interrupt();
+      if (thread != Thread.currentThread())
+        Deadline.inMs(THREAD_END_WAIT_MS).sleepUnlessDone(threadEnd);
       complete(event.getAsyncContext());
     }
 
