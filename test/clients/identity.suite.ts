@@ -53,7 +53,7 @@ describe('cluster identity', function () {
         if (failure !== undefined) throw failure as Error;
       });
       const outcome = new Promise<unknown>((finish) => {
-        if (test.fullTitle().includes(process.env['SEQSVR_CLIENTS_ONLY'] ?? ''))
+        if (new RegExp(process.env['SEQSVR_CLIENTS_SELECTION'] ?? '').test(test.fullTitle()))
           selected.push({ subject, scenario, key: `inbox/${selected.length}`, finish });
       });
     }

@@ -6,8 +6,9 @@ import { messageOf } from '../../src/base/errors.ts';
 import '../harness/compile-cache.ts';
 import Reporter from '../harness/reporter.ts';
 import '../harness/built-package.ts';
+import { selectionOf } from './selection.ts';
 
-const USAGE = `node test/clients/main.ts [--short | --only TEXT | --except TEXT...] [--suite NAME]
+const USAGE = `node test/clients/main.ts [--short] [--only TEXT] [--except TEXT...] [--suite NAME]
 
 Runs real Redis libraries, and our libraries and examples in Go, Java and Python, against real clusters.
 A language is skipped if its toolchain or registry is absent.
@@ -28,14 +29,12 @@ async function main(args: readonly string[]): Promise<number> {
     console.log(USAGE);
     return 0;
   }
-  if ([values.short, values.only, values.except].filter(Boolean).length > 1)
-    throw new Error('give only one of --short, --only and --except');
-  const except = values.short ? [LONG] : values.except;
+  const { only = '', except = [] } = values;
   const mocha = new Mocha({ reporter: Reporter, failZero: true });
-  if (except !== undefined) mocha.grep(new RegExp(except.map((it) => RegExp.escape(it)).join('|'))).invert();
-  if (values.only !== undefined) mocha.fgrep(values.only);
+  const selection = selectionOf({ only, except: values.short ? [LONG, ...except] : except });
+  mocha.grep(selection);
   // identity.suite.ts starts its cases ahead of their tests, so it must know which are selected.
-  process.env['SEQSVR_CLIENTS_ONLY'] = values.only ?? '';
+  process.env['SEQSVR_CLIENTS_SELECTION'] = selection.source;
   const folder = import.meta.dirname;
   const suites = readdirSync(folder).flatMap((name) => /^(.+)\.suite\.ts$/.exec(name)?.[1] ?? []);
   const chosen = suites.filter((name) => name === (values.suite ?? name));

@@ -88,12 +88,18 @@ const LIVE: Stage = {
   }),
 };
 
+const SERVICES = 'services --except vanishes --except 2,000';
+
 const CLIENTS: Stage = {
   name: 'clients',
   // The first builds with Maven. Beside other jobs, 2,000 streams exceed the timeouts of their services' pools.
   serial: timed(clientsJob, { clients: 3.3, 'services --only 2,000': 9 }),
   waiting: waiting(clientsJob, {
-    'services --except vanishes --except 2,000': [50, 0.5],
+    [`${SERVICES} --only Spring`]: [13, 0.5],
+    [`${SERVICES} --only Flask`]: [11, 0.4],
+    [`${SERVICES} --only Django`]: [7, 0.4],
+    [`${SERVICES} --only FastAPI`]: [7, 0.4],
+    [`${SERVICES} --except Spring --except Flask --except Django --except FastAPI`]: [14, 0.3],
     'feed --only Python': [25, 0.3],
     'feed --only Java': [25, 0.3],
     'feed --only Go': [13, 0.3],

@@ -2,7 +2,7 @@ import { RELEASE } from './release-stages.ts';
 import { SOAK } from './soak-stages.ts';
 import { files, filterJobs, script, type Stage } from './stage.ts';
 
-const SUITES_WITH_UNITS = ['compat', 'conformance', 'linearizability', 'security', 'sim'];
+const SUITES_WITH_UNITS = ['clients', 'compat', 'conformance', 'linearizability', 'security', 'sim'];
 
 /** These units read pages or source files as text, or take a CPU profile. */
 const TEXT_UNITS = [
