@@ -206,7 +206,8 @@ describePreviousRelease('a program for the released client', function (release) 
     await seqctl.ok(`cert create-ca --out ${out}`);
     const ca = `--ca-cert ${join(out, 'ca.crt')} --ca-key ${join(out, 'ca.key')}`;
     await seqctl.ok(`cert create-client --role client --name client ${ca} --out ${out}`);
-    await Promise.all(PROGRAMS.map((program) => expectSameOutput(program, out)));
+    // Side by side, they can starve a client into an additional retry, which a program prints.
+    for (const program of PROGRAMS) await expectSameOutput(program, out);
     figure(this, `${PROGRAMS.length} programs`);
   });
 
