@@ -151,6 +151,8 @@ describe('certificates through simulated years', function () {
     await sh(create.join(' && ').replace('seq.example', '127.0.0.1'));
     const files = { data: 'data', 'tls-ca': 'ca.crt', 'tls-cert': 'node.crt', 'tls-key': 'node.key' };
     const flags = Object.entries(files).flatMap(([flag, name]) => [`--${flag}`, machines.path(name)]);
+    // A node that has just started would take each simulated date for a corrected clock, and pause calls to jump.
+    flags.push('--jump-rate', '0');
     machines.running.set(1, new ServedNode(['serve', '--port', `${machines.port}`, ...flags], { env }));
     await machines.running.get(1)!.logged('processReady');
     env['SEQSVR_DATA'] = machines.path('data');
