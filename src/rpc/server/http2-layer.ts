@@ -111,7 +111,7 @@ export function installHttp2Layer(
       watchProtocolErrors(session, () => listener.penalize(peer, PROTOCOL_ERROR_FAULTS));
       watchControlFrames(session, clock, () => listener.penalize(peer, FAULTS_MAX));
     });
-    guardStreams(http2, { clock, queue, tryServe, onStreamReset });
+    guardStreams(http2, { clock, queue, tryServe, onStreamReset, onFault: (peer) => listener.penalize(peer) });
   }
 }
 
@@ -191,6 +191,8 @@ export interface StreamGuardOptions {
   readonly tryServe: (stream: ServerHttp2Stream, headers: IncomingHttpHeaders) => boolean;
   /** Called when a peer has reset a queued call. */
   readonly onStreamReset: (peer: PeerAddress, headers: IncomingHttpHeaders) => void;
+  /** Called when a peer has sent a call with too many headers. */
+  readonly onFault: (peer: PeerAddress) => void;
 }
 
 /**
@@ -198,7 +200,8 @@ export interface StreamGuardOptions {
  * would start at great cost and never report as ended. Rejects streams with too many headers. Starts the rest a few at
  * a time, because ten thousand calls in one turn would block the event loop for half a second.
  */
-export function guardStreams(server: Http2Server, { clock, queue, tryServe, onStreamReset }: StreamGuardOptions): void {
+export function guardStreams(server: Http2Server, options: StreamGuardOptions): void {
+  const { clock, queue, tryServe, onStreamReset, onFault } = options;
   const listeners = server.listeners('stream');
   const begin = (stream: ServerHttp2Stream, headers: IncomingHttpHeaders, rest: readonly unknown[]): void => {
     if (tryServe(stream, headers)) return;
@@ -210,10 +213,13 @@ export function guardStreams(server: Http2Server, { clock, queue, tryServe, onSt
     // An 'error' without a listener ends the process, and a dropped or queued stream gets no other one.
     stream.on('error', () => undefined);
     if (isReset(stream)) return;
-    if (Object.keys(headers).length > HEADER_FIELDS_MAX) return refuse(stream, constants.NGHTTP2_ENHANCE_YOUR_CALM);
+    if (Object.keys(headers).length > HEADER_FIELDS_MAX) {
+      refuse(stream, constants.NGHTTP2_ENHANCE_YOUR_CALM);
+      return onFault(peerOfStream(stream));
+    }
     if (queue.tryStart(clock.nowMs())) return begin(stream, headers, rest);
     if (queue.waitingCount >= CALLS_WAITING_MAX) return refuse(stream, constants.NGHTTP2_REFUSED_STREAM);
-    const peer = peerOf(stream.session?.socket ?? {});
+    const peer = peerOfStream(stream);
     queue.enqueue(() => {
       if (isReset(stream)) onStreamReset(peer, headers);
       else begin(stream, headers, rest);
@@ -226,6 +232,10 @@ function shortenTimeout(headers: IncomingHttpHeaders): void {
   const timeoutMs = timeoutMsOf(headers);
   if (timeoutMs !== Infinity && timeoutMs > TIMER_MAX_MS)
     headers['grpc-timeout'] = `${Math.floor(TIMER_MAX_MS / 1_000)}S`;
+}
+
+function peerOfStream({ session }: ServerHttp2Stream): PeerAddress {
+  return peerOf(session?.socket ?? {});
 }
 
 function refuse(stream: ServerHttp2Stream, code: number): void {

@@ -98,6 +98,15 @@ export const STREAM_ATTACKS: readonly Attack[] = [
     run: (target) => keep(FLOODING_CONNECTIONS, () => openLargeCalls(target)),
     light: { what: '40 calls a second', run: (target) => keep(1, () => openLargeCalls(target, { restMs: 25 })) },
   },
+  {
+    name: 'long-headers',
+    what: 'the same, in so few fields that only their size is above the limit',
+    run: (target) => keep(FLOODING_CONNECTIONS, () => openLargeCalls(target, { fieldCount: 30 })),
+    light: {
+      what: '40 calls a second',
+      run: (target) => keep(1, () => openLargeCalls(target, { fieldCount: 30, restMs: 25 })),
+    },
+  },
 ];
 
 /** A message of 4 MiB, so the prefix says; `count` bytes of it. */
@@ -186,10 +195,10 @@ function resets(firstStream: number): Buffer {
 }
 
 /** 60 KiB in one block: a HEADERS frame and what is left in CONTINUATION frames. */
-async function openLargeCalls(target: Target, { restMs = 0 } = {}): Promise<void> {
+async function openLargeCalls(target: Target, { fieldCount = 60, restMs = 0 } = {}): Promise<void> {
   const block = callHeaders(
     NEXT,
-    Array.from({ length: 60 }, (_, at) => [`x-more-${at}`, 'm'.repeat(1_000)] as const),
+    Array.from({ length: fieldCount }, (_, at) => [`x-more-${at}`, 'm'.repeat(60_000 / fieldCount)] as const),
   );
   const connection = await RawConnection.greet(target);
   if (connection === undefined) return;

@@ -100,6 +100,7 @@ describe('guardStreams', () => {
       queue,
       tryServe: () => false,
       onStreamReset: (end) => takenBack.push(end),
+      onFault: () => expect.fail('no call has too many headers'),
     });
   });
 

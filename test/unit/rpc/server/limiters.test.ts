@@ -380,6 +380,22 @@ describe('limiters of a gRPC server', () => {
     expect(server.stats.calls.openCount).to.equal(1);
   });
 
+  it('blocks an address that keeps sending calls with too many header fields', async () => {
+    const more = Array.from({ length: HEADER_FIELDS_MAX }, (_, at) => [`x-more-${at}`, 'm'] as const);
+    const block = callHeaders('/seqsvr.v1.RouteService/GetRoute', more);
+    const socket = await dial();
+    const end = cut(socket);
+    const answerTo = async (bytes: Buffer): Promise<void> => {
+      await Promise.race([end, new Promise((resolve) => socket.once('data', resolve).write(bytes))]);
+      clock.flushDeferred();
+    };
+    await answerTo(GREETING);
+    let count = 0;
+    for (; count < 2 * FAULTS_MAX && !socket.destroyed; count += 1) await answerTo(headerFrames(block, 1 + 2 * count));
+    expect(connections()).to.include({ blockedCount: 1, faultyCount: 1 });
+    expect(count).to.be.at.least(FAULTS_MAX);
+  });
+
   it('temporarily blocks an address that repeatedly floods header frames', async () => {
     // Headers without an end (CVE-2024-27316).
     const flood = Array.from({ length: 300 }, (_, at) => [`x-more-${at}`, 'm'.repeat(1_000)] as const);
