@@ -5,11 +5,13 @@ import type { StoreMember } from '../../rpc/gen/seqsvr/v1/admin.ts';
 import { refuseAdd } from '../../store/state/membership-change.ts';
 import { refusalError } from '../../store/state/result.ts';
 import type { ClusterSession } from '../connect/session.ts';
-import { leaderOf } from '../../admin/store-finder.ts';
+import { leaderOf, type SeenStore } from '../../admin/store-finder.ts';
 import type { JoiningMember } from './target.ts';
 
 /** The longest wait for the leader to notice that a store has stopped. */
 const STOP_NOTICED_MS = 3_000;
+/** A call that the command's timeout cuts short can end this much before it, because timers round. */
+const DEADLINE_SLACK_MS = 20;
 
 /** The leader's member list, with the health of each member. */
 export interface CheckedGroup {
@@ -39,11 +41,18 @@ export function checkGroup<Result>(
   { finder }: ClusterSession,
   check: (group: CheckedGroup) => Result,
 ): Promise<Result> {
+  const inspect = async (addresses: readonly string[]): Promise<SeenStore[]> => {
+    const stores = await finder.inspect(addresses);
+    // A store that had no time to answer would pass as unreachable, and the fault that it has reported would vanish.
+    if (stores.length < addresses.length && finder.leftMs < DEADLINE_SLACK_MS)
+      throw new SeqError('TIMEOUT', 'the time ran out before every store had answered', { definite: true });
+    return stores;
+  };
   return finder.callLeader(async ({ address }) => {
-    const leader = leaderOf(await finder.inspect([address]))?.store;
+    const leader = leaderOf(await inspect([address]))?.store;
     if (leader === undefined) throw new SeqError('UNAVAILABLE', `${address} no longer leads`, { definite: true });
     const followers = leader.members.filter(({ id, isActive }) => isActive && id !== leader.nodeId);
-    const stores = await finder.inspect(followers.map((member) => member.address));
+    const stores = await inspect(followers.map((member) => member.address));
     const members = leader.members.map((member) => {
       const own = member.id === leader.nodeId ? leader : stores.find((one) => one.address === member.address)?.store;
       return { ...member, answers: own !== undefined, fault: storeFaultOf({ own, member, leader, progress: member }) };
