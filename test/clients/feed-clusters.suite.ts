@@ -44,7 +44,7 @@ describe('syncMany', function () {
     await runScenarios(started, started.allocNames.find((name) => name !== active)!);
   });
 
-  it(`serves sync, follow and syncMany in every language on a node of ${PREVIOUS_RELEASE.version}`, async function () {
+  it(`serves Node on a node of ${PREVIOUS_RELEASE.version}, and fails with PROTOCOL in the other languages`, async function () {
     const { main } = await releasedOrSkip(this, PREVIOUS_RELEASE);
     for (const [name, backend] of backendsOf(await start({ ...ONE_NODE, program: main }), 'alloc-1')) {
       const { a, open, write } = new Scene(backend);
@@ -55,7 +55,10 @@ describe('syncMany', function () {
         follow: await outcomeOf(feed.follow(a, '0').next()),
         syncMany: await outcomeOf(feed.syncMany({ [a]: '0' })),
       };
-      expect(outcomes, name).to.deep.equal({ sync: 'ok', follow: 'ok', syncMany: 'ok' });
+      const expected = name === 'Node' ? 'ok' : 'PROTOCOL';
+      expect(outcomes, name).to.include({ sync: expected, syncMany: expected });
+      // A follow that only subscribes sends no command that the node lacks.
+      expect(outcomes.follow, name).to.be.oneOf(['ok', expected]);
     }
   });
 

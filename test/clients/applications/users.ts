@@ -28,11 +28,11 @@ export function pathsOf({ hasEndpoint }: Application, user: number): { poll(resu
   return { poll: (resume) => `${inbox}/messages?after=${resume || 0}`, stream: `${inbox}/stream?after=0` };
 }
 
-/** Reads a page of the library's endpoint, or one of an application that uses ranges without a feed. */
+/** Reads a page of the library's endpoint, or of an application's own route, which has no `resume` without a feed. */
 function parsePage(text: string): Page & { readonly resume: string } {
   const { rows, resume, upTo, messages } = JSON.parse(text);
   return rows === undefined
-    ? { upTo, messages, resume: upTo }
+    ? { upTo, messages, resume: resume ?? upTo }
     : { upTo: /\d+/.exec(resume)![0], messages: rows, resume };
 }
 
