@@ -10,6 +10,7 @@ const PAGE_SIZE = 500;
 const MESSAGES_PER_BATCH_MAX = 25;
 /** The rivals' readers batch and pause like a feed. */
 const READ_EVERY_MS = 10;
+const RETRY_AFTER_MS = 10;
 const DUPLICATE_KEY = 11_000;
 
 export interface Run {
@@ -80,7 +81,12 @@ async function withLightweightTransactions(
       };
       // Under contention, a transaction can time out. Its repeat then learns the counter.
       const [outcome] = await Promise.allSettled([db.batch([update, ...inserts])]);
-      if (outcome.status === 'rejected') continue;
+      if (outcome.status === 'rejected') {
+        // Without a connection the driver fails at once, and needs its timers to reconnect.
+        await pause(RETRY_AFTER_MS);
+        run.signal.throwIfAborted();
+        continue;
+      }
       isApplied = outcome.value.wasApplied();
       const known = isApplied ? last + ids.length : Number(outcome.value.first().last);
       lasts.set(inbox, Math.max(known, lasts.get(inbox) ?? 0));
