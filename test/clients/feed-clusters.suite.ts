@@ -44,7 +44,7 @@ describe('syncMany', function () {
     await runScenarios(started, started.allocNames.find((name) => name !== active)!);
   });
 
-  it(`serves Node on a node of ${PREVIOUS_RELEASE.version}, and fails with PROTOCOL in the other languages`, async function () {
+  it(`fails with PROTOCOL on a node of ${PREVIOUS_RELEASE.version}, except in Node`, async function () {
     const { main } = await releasedOrSkip(this, PREVIOUS_RELEASE);
     for (const [name, backend] of backendsOf(await start({ ...ONE_NODE, program: main }), 'alloc-1')) {
       const { a, open, write } = new Scene(backend);
