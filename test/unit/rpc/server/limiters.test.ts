@@ -274,11 +274,14 @@ describe('limiters of a gRPC server', () => {
       await untilTrue(
         () => server.stats.calls.openCount === polls.length && server.underWay['unfinishedRequests'] === 0,
       );
-      for (const poll of polls) poll.close(constants.NGHTTP2_CANCEL);
-      await untilTrue(() => server.stats.calls.openCount === 0);
+      // The server stops reading after a burst of resets, so the last one arrives only once that pause is over.
+      for (const poll of polls.slice(1)) poll.close(constants.NGHTTP2_CANCEL);
+      await untilTrue(() => server.stats.calls.openCount < CALLS_PER_CONNECTION_MAX / 2);
+      polls[0]!.close(constants.NGHTTP2_CANCEL);
       await untilTrue(() => {
         clock.advance(ADDED_CALLS_REVIEW_MS);
-        return session.remoteSettings.maxConcurrentStreams === CALLS_PER_CONNECTION_MAX;
+        const { maxConcurrentStreams } = session.remoteSettings;
+        return server.stats.calls.openCount === 0 && maxConcurrentStreams === CALLS_PER_CONNECTION_MAX;
       });
     }
     expect(countedOf('Stable').startedCount).to.equal(4 * CALLS_PER_CONNECTION_MAX);
