@@ -186,7 +186,8 @@ export class LevelKeeper {
     this.#notes = { ...this.#notes, number: this.#notes.number + 1, hold };
     this.#observe({ type: isOver ? 'levelReleased' : 'levelHeld', reason });
     const why = await this.#save();
-    if (why !== undefined) throw new SeqError('RESOURCE_EXHAUSTED', `a restart may undo this change: ${why}`);
+    if (why !== undefined)
+      throw new SeqError('RESOURCE_EXHAUSTED', `a restart may undo this change: ${why}`, { definite: false });
   }
 
   /**

@@ -373,10 +373,9 @@ class PlacementHandlers {
     return {};
   }
 
+  /** This must not check the leadership, because NOT_LEADER after a commit would claim that nothing has changed. */
   get #cluster(): Cluster {
-    const { node } = this.#parts;
-    node.requireLeading();
-    const { cluster } = node.state;
+    const { cluster } = this.#parts.node.state;
     if (cluster === undefined)
       throw new SeqError('UNAVAILABLE', 'the cluster is not initialised yet', { definite: true });
     return cluster;

@@ -122,6 +122,9 @@ describe('the level of a cluster', () => {
     pass(HOUR_MS);
     const error = await keeper.hold({ reason: 'test', isOver: false }).catch((caught: unknown) => caught);
     expect(SeqError.is(error) && error.message).to.include('the disk is full');
+    // The hold applies until a restart, so the error must not claim that nothing happened.
+    expect(keeper.notes.hold).to.include({ reason: 'test' });
+    expect(error).to.include({ definite: false });
     expect(told.map(({ type }) => type)).to.include('fileNotUpdated');
   });
 

@@ -145,6 +145,22 @@ describe('PlacementService', () => {
     }
   });
 
+  for (const [name, change] of Object.entries({
+    setPolicy: () => setPolicy(),
+    setLease: () => setLease(5_000),
+    setSets: () => setSets(),
+    drainAlloc: () => drain(A.allocId),
+    pinSections: () =>
+      channel.call(Placement.pinSections, { firstSection: 0, sectionCount: 1, isOver: false, reason: '' }, CALL),
+    enableKeys: () => channel.call(Placement.enableKeys, { slotCount: 64, bump: 0n, reason: '' }, CALL),
+  }))
+    it(`${name} succeeds if the store loses its leadership as the change commits`, async () => {
+      node.store.assign(A, 0, 1);
+      node.afterProposal = () => (node.isLeading = false);
+      await change();
+      expect(node.isLeading).to.equal(false);
+    });
+
   it('getArbiter returns the AllocSvrs, policy, lease, planned moves and the reason for a pause', async () => {
     node.store.assign(A, 0, 5);
     placement.blockedBy = 'paused by an operator';
