@@ -127,10 +127,11 @@ const GUARDS_BY_PART: Record<(typeof GUARDED_PARTS)[number], readonly Guard[]> =
     ]),
   ],
   // After a crash, deliveries wait for the lease, so their times are only reported. A missed record fails the run.
-  'online-turns': ['Node', 'Go'].flatMap((library) => [
-    ...['restart', 'crash'].flatMap((event) => onlineGuards(onlineLoad(library, DEVICE_COUNTS[1], event))),
-    deliveryGuard(onlineLoad(library, DEVICE_COUNTS[1], 'restart')),
-  ]),
+  online: [deliveryGuard('Node')],
+  'online-redis': [deliveryGuard('Go')],
+  'online-turns': ['Node', 'Go'].flatMap((library) =>
+    ['restart', 'crash'].flatMap((event) => onlineGuards(onlineLoad(library, DEVICE_COUNTS[1], event))),
+  ),
   connections: [
     atMost('10,000 idle Redis connections, MB', 100, bytes(['idle connections', 'Redis'], 1e6)),
     atMost('10,000 idle HTTP connections, MB', IDLE_HTTP_MAX_MB, bytes(['idle connections', 'HTTP'], 1e6)),
@@ -254,8 +255,10 @@ function onlineGuards(load: string): Guard[] {
   ];
 }
 
-function deliveryGuard(load: string): Guard {
-  const quantity = { figure: 'deliveryMs', cell: [load, turnsOf(BUILDS[0])], per: SLOWDOWN.wall } as const;
+/** These nodes run without the profiler, which slows them so much that subscribers queue up at the next node. */
+function deliveryGuard(library: string): Guard {
+  const load = onlineLoad(library, DEVICE_COUNTS[1], 'restart');
+  const quantity = { figure: 'deliveryMs', cell: [load, BUILDS[0]], per: SLOWDOWN.wall } as const;
   return atMost(`${load}: longest delivery, ms of a fast processor`, RESTART_DELIVERY_MAX_MS, quantity);
 }
 

@@ -22,6 +22,7 @@ import { measureBesidePrevious } from './previous.ts';
 import { measureRecommended } from './recommended.ts';
 import { report } from './report.ts';
 import { measureRest } from './rest.ts';
+import type { Cell } from './results.ts';
 import { Stage } from './stage.ts';
 import { measureWire } from './wire/latency.ts';
 import { temporaryFolder } from '../harness/temporary-folder.ts';
@@ -40,10 +41,7 @@ const STEPS: readonly (readonly [readonly Part[], (stage: Stage) => Promise<void
   [['1x1', '50x1', '50x8', '1x256', 'write', 'redis', 'http'], measurePlainLoads],
   [['previous'], measureBesidePrevious],
   [['features'], measureFeatures],
-  [
-    ['go', 'asyncio', 'threads', 'gevent', 'java'],
-    (stage) => measureCallers(stage, stage.options.isGuardRun ? isGuarded : () => true),
-  ],
+  [['go', 'asyncio', 'threads', 'gevent', 'java'], (stage) => measureCallers(stage, wantedIn(stage))],
   [['forwarded'], measureForwarded],
   [['busy-counter'], measureBusyCounter],
   [['pipelines'], measurePipelinedCommands],
@@ -55,8 +53,8 @@ const STEPS: readonly (readonly [readonly Part[], (stage: Stage) => Promise<void
   [['chores'], measureChoreTurns],
   [['tail'], (stage) => measureTail(stage, 'tail')],
   [['client-tail'], (stage) => measureTail(stage, 'client-tail')],
-  [['online'], (stage) => measureOnline(stage, 'Node')],
-  [['online-redis'], (stage) => measureOnline(stage, 'Go')],
+  [['online'], (stage) => measureOnline(stage, 'Node', wantedIn(stage))],
+  [['online-redis'], (stage) => measureOnline(stage, 'Go', wantedIn(stage))],
   [['online-turns'], measureOnlineTurns],
   [['new-clients'], measureNewClients],
   [['connections'], measureIdleConnections],
@@ -139,6 +137,10 @@ async function runSteps(stage: Stage, interrupt: AbortSignal): Promise<number> {
 /** The time for which a hypervisor has withheld this machine's cores. Linux counts it in ticks of 10 ms. */
 function stolenMs(): number {
   return 10 * Number(readFileSync('/proc/stat', 'utf8').split(/\s+/)[8]);
+}
+
+function wantedIn({ options }: Stage): (cell: Cell) => boolean {
+  return options.isGuardRun ? isGuarded : () => true;
 }
 
 function measurePlainLoads(stage: Stage): Promise<void> {

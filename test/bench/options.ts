@@ -87,6 +87,8 @@ export const GUARDED_PARTS = [
   'forwarded',
   'pipelines',
   'chores',
+  'online',
+  'online-redis',
   'online-turns',
   'connections',
   'memory',

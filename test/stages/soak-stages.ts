@@ -109,6 +109,7 @@ const STAGES: readonly Stage[] = [
       'redis,http': 4,
       'go,asyncio,pipelines --rounds 7 --seconds 1': 5,
       growth: 5.5,
+      'online,online-redis': 9,
       'online-turns': 17,
     }),
   },

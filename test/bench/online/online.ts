@@ -9,7 +9,7 @@ import { buildGoProgram } from '../../harness/releases/library-programs.ts';
 import { NEWEST_RELEASE } from '../../harness/releases/released.ts';
 import { pause } from '../../harness/until.ts';
 import { BUILDS } from '../previous.ts';
-import type { Figures } from '../results.ts';
+import type { Cell, Figures } from '../results.ts';
 import type { Stage } from '../stage.ts';
 import { Devices } from './devices.ts';
 import { Inboxes } from './inboxes.ts';
@@ -59,10 +59,16 @@ export function turnsOf(system: string): string {
 }
 
 /** Measures what devices notice when the active one of three machines stops or crashes, beside the newest release. */
-export async function measureOnline(stage: Stage, library: Scene['library']): Promise<void> {
+export async function measureOnline(
+  stage: Stage,
+  library: Scene['library'],
+  isWanted: (cell: Cell) => boolean,
+): Promise<void> {
   for (let round = 0; round < stage.options.longRounds; round++)
     for (const deviceCount of DEVICE_COUNTS)
-      for (const system of BUILDS) await play(stage, { library, deviceCount, system, isMetered: false });
+      for (const system of BUILDS)
+        if (isWanted([onlineLoad(library, deviceCount, 'restart'), system]))
+          await play(stage, { library, deviceCount, system, isMetered: false });
 }
 
 /**
