@@ -45,6 +45,8 @@ export class ChatUsers {
   readonly errors: string[] = [];
   sentCount = 0;
   owedCount = 0;
+  /** The deliveries that were owed to a device while it was online. */
+  owedOnlineCount = 0;
   readonly #ports: readonly number[];
   readonly #random: SeededRandom;
   readonly #agent = new Agent({ keepAlive: true });
@@ -96,6 +98,7 @@ export class ChatUsers {
     for (const { owed } of devices) owed.push(id);
     this.sentCount += 1;
     this.owedCount += devices.length;
+    this.owedOnlineCount += devices.filter(({ stream }) => stream !== undefined).length;
   }
 
   /** Connects all devices, and returns how many acknowledged messages have not arrived after a minute. */

@@ -20,7 +20,10 @@ const DELIVERIES_MAX = 200_000;
 /** Each phase lasts this many times as long as other measurements, because 5 sends a second give few samples. */
 const PHASE_FACTOR = 4;
 const COUNTED_SENDS = 20;
+/** A send reserves and settles two numbers. After each page, the stream of an online device adds one operation. */
 const OPERATIONS_PER_SEND_MAX = 5;
+/** A stream answers before its first sync, so the last devices to arrive need this long to become idle. */
+const ARRIVAL_MS = 1_000;
 /** How long a killed process stays down. */
 const DOWN_MS = 5_000;
 
@@ -106,10 +109,15 @@ type Play = (users: ChatUsers, backends: Backends) => Promise<boolean>;
 
 function playOnSeqsvr(cluster: TestCluster, settings: Settings & { readonly idleShare: number }): Play {
   return async (users, backends) => {
+    await pause(ARRIVAL_MS);
     const before = await operationCountOf(cluster);
     for (let count = 0; count < COUNTED_SENDS; count++) await users.send({ toGroup: false });
     const operationCount = ((await operationCountOf(cluster)) - before) / COUNTED_SENDS;
-    console.log(`  a direct message costs the owners ${operationCount.toFixed(1)} operations`);
+    const pageCount = users.owedOnlineCount / COUNTED_SENDS;
+    console.log(
+      `  a direct message costs the owners ${operationCount.toFixed(1)} operations, ` +
+        `and reaches ${pageCount.toFixed(1)} online devices`,
+    );
     for (const rate of RATES) {
       const [share, delays] = await cpuShareOf(cluster, () => measureDelays(users, rate, settings));
       console.log(`  ${delays}; the nodes use ${percent(share - settings.idleShare)} of a core more than idle`);
@@ -141,7 +149,7 @@ function playOnSeqsvr(cluster: TestCluster, settings: Settings & { readonly idle
       await living;
     }
     console.log(`  ${roundCount} times kill -9 of ${Object.keys(strikes).join(', ')}`);
-    return operationCount <= OPERATIONS_PER_SEND_MAX;
+    return operationCount - pageCount <= OPERATIONS_PER_SEND_MAX;
   };
 }
 
