@@ -42,10 +42,7 @@ export const ADDED_CALLS_REVIEW_MS = 1_000;
  */
 export const CONTROL_FRAMES_PER_TURN_MAX = 32;
 
-/**
- * Maximum header fields per call; enough for gRPC, a token and a trace. Each field costs far more than its bytes, and
- * this limit also binds clients that have not acknowledged the header size limit.
- */
+/** Maximum header fields per call; enough for gRPC, a token and a trace. Each field costs far more than its bytes. */
 export const HEADER_FIELDS_MAX = 48;
 
 /** The time budget for starting calls in one turn of the event loop. Further calls are queued fairly by address. */
@@ -87,8 +84,7 @@ export function installHttp2Layer(
   const onStreamReset = (peer: PeerAddress, headers: IncomingHttpHeaders): void =>
     listener.noteReset(peer, { hasDeadline: timeoutMsOf(headers) !== Infinity });
   for (const http2 of http2ServersOf(server)) {
-    // Node enforces this once the client acknowledges it. A client that never does may send 64 KiB, and the
-    // AbuseTracker counts the resulting faults.
+    // Node enforces this only once the client acknowledges it, so guardStreams() checks it too.
     http2.updateSettings({ maxHeaderListSize: HEADERS_MAX_BYTES });
     http2.on('session', (session) => {
       const peer = peerOf(session.socket);
@@ -191,14 +187,14 @@ export interface StreamGuardOptions {
   readonly tryServe: (stream: ServerHttp2Stream, headers: IncomingHttpHeaders) => boolean;
   /** Called when a peer has reset a queued call. */
   readonly onStreamReset: (peer: PeerAddress, headers: IncomingHttpHeaders) => void;
-  /** Called when a peer has sent a call with too many headers. */
+  /** Called when a peer has sent a call whose headers exceed a limit. */
   readonly onFault: (peer: PeerAddress) => void;
 }
 
 /**
  * Filters streams before grpc-js sees them. Drops streams that were reset immediately (CVE-2023-44487), which grpc-js
- * would start at great cost and never report as ended. Rejects streams with too many headers. Starts the rest a few at
- * a time, because ten thousand calls in one turn would block the event loop for half a second.
+ * would start at great cost and never report as ended. Rejects streams with oversized headers. Starts the rest a few
+ * at a time, because ten thousand calls in one turn would block the event loop for half a second.
  */
 export function guardStreams(server: Http2Server, options: StreamGuardOptions): void {
   const { clock, queue, tryServe, onStreamReset, onFault } = options;
@@ -209,11 +205,12 @@ export function guardStreams(server: Http2Server, options: StreamGuardOptions): 
     for (const listener of listeners) Reflect.apply(listener, server, [stream, headers, ...rest]);
   };
   server.removeAllListeners('stream');
-  server.on('stream', (stream: ServerHttp2Stream, headers: IncomingHttpHeaders, ...rest: unknown[]) => {
+  server.on('stream', (stream: ServerHttp2Stream, headers: IncomingHttpHeaders, ...rest: [number, string[]]) => {
     // An 'error' without a listener ends the process, and a dropped or queued stream gets no other one.
     stream.on('error', () => undefined);
     if (isReset(stream)) return;
-    if (Object.keys(headers).length > HEADER_FIELDS_MAX) {
+    const [, rawHeaders] = rest;
+    if (Object.keys(headers).length > HEADER_FIELDS_MAX || bytesOf(rawHeaders) > HEADERS_MAX_BYTES) {
       refuse(stream, constants.NGHTTP2_ENHANCE_YOUR_CALM);
       return onFault(peerOfStream(stream));
     }
@@ -225,6 +222,11 @@ export function guardStreams(server: Http2Server, options: StreamGuardOptions): 
       else begin(stream, headers, rest);
     }, peer.remoteAddress ?? '');
   });
+}
+
+/** Node decodes each byte of a header as one character. */
+function bytesOf(rawHeaders: readonly string[]): number {
+  return rawHeaders.reduce((sum, text) => sum + text.length, 0);
 }
 
 /** grpc-js treats a timeout of 2^31 ms or more as expired. Capping it is safe because no connection lasts that long. */

@@ -100,14 +100,14 @@ describe('guardStreams', () => {
       queue,
       tryServe: () => false,
       onStreamReset: (end) => takenBack.push(end),
-      onFault: () => expect.fail('no call has too many headers'),
+      onFault: () => expect.fail('no call has oversized headers'),
     });
   });
 
   const come = (count: number, address?: string): FakeCall[] =>
     Array.from({ length: count }, () => {
       const call = new FakeCall(address);
-      server.emit('stream', call, {});
+      server.emit('stream', call, {}, 0, []);
       return call;
     });
 

@@ -383,21 +383,28 @@ describe('limiters of a gRPC server', () => {
     expect(server.stats.calls.openCount).to.equal(1);
   });
 
-  it('blocks an address that keeps sending calls with too many header fields', async () => {
-    const more = Array.from({ length: HEADER_FIELDS_MAX }, (_, at) => [`x-more-${at}`, 'm'] as const);
-    const block = callHeaders('/seqsvr.v1.RouteService/GetRoute', more);
-    const socket = await dial();
-    const end = cut(socket);
-    const answerTo = async (bytes: Buffer): Promise<void> => {
-      await Promise.race([end, new Promise((resolve) => socket.once('data', resolve).write(bytes))]);
-      clock.flushDeferred();
-    };
-    await answerTo(GREETING);
-    let count = 0;
-    for (; count < 2 * FAULTS_MAX && !socket.destroyed; count += 1) await answerTo(headerFrames(block, 1 + 2 * count));
-    expect(connections()).to.include({ blockedCount: 1, faultyCount: 1 });
-    expect(count).to.be.at.least(FAULTS_MAX);
-  });
+  const oversizedHeaders: Record<string, (readonly [string, string])[]> = {
+    'too many header fields': Array.from({ length: HEADER_FIELDS_MAX }, (_, at) => [`x-more-${at}`, 'm']),
+    'too long a header': [['x-more', 'm'.repeat(HEADERS_MAX_BYTES)]],
+    // Node drops all but the first value of this field from the object of headers.
+    'too long a repeated header': Array.from({ length: 16 }, () => ['user-agent', 'm'.repeat(HEADERS_MAX_BYTES / 16)]),
+  };
+  for (const [what, more] of Object.entries(oversizedHeaders))
+    it(`blocks an address that keeps sending calls with ${what}`, async () => {
+      const block = callHeaders('/seqsvr.v1.RouteService/GetRoute', more);
+      const socket = await dial();
+      const end = cut(socket);
+      const answerTo = async (bytes: Buffer): Promise<void> => {
+        await Promise.race([end, new Promise((resolve) => socket.once('data', resolve).write(bytes))]);
+        clock.flushDeferred();
+      };
+      await answerTo(GREETING);
+      let count = 0;
+      for (; count < 2 * FAULTS_MAX && !socket.destroyed; count += 1)
+        await answerTo(headerFrames(block, 1 + 2 * count));
+      expect(connections()).to.include({ blockedCount: 1, faultyCount: 1 });
+      expect(count).to.be.at.least(FAULTS_MAX);
+    });
 
   it('temporarily blocks an address that repeatedly floods header frames', async () => {
     // Headers without an end (CVE-2024-27316).
