@@ -249,7 +249,8 @@ function refuse(stream: ServerHttp2Stream, code: number): void {
 /** Reports a connection that ends because the peer violated HTTP/2, as opposed to disconnecting. */
 export function watchProtocolErrors(session: ServerHttp2Session, onViolation: () => void): void {
   session.on('error', (error: NodeJS.ErrnoException) => {
-    if (error.code === 'ERR_HTTP2_ERROR') onViolation();
+    // Each call above the limit on concurrent calls is an invalid frame, and Node allows a connection 1,000 of those.
+    if (error.code === 'ERR_HTTP2_ERROR' || error.code === 'ERR_HTTP2_TOO_MANY_INVALID_FRAMES') onViolation();
   });
 }
 

@@ -107,6 +107,15 @@ export const STREAM_ATTACKS: readonly Attack[] = [
       run: (target) => keep(1, () => openLargeCalls(target, { fieldCount: 30, restMs: 25 })),
     },
   },
+  {
+    name: 'full-headers',
+    what: 'calls whose metadata is just within the limit, far more than a connection may have open',
+    run: (target) => keep(FLOODING_CONNECTIONS, () => openLargeCalls(target, { fieldCount: 30, bytes: 15_000 })),
+    light: {
+      what: '40 calls a second',
+      run: (target) => keep(1, () => openLargeCalls(target, { fieldCount: 30, bytes: 15_000, restMs: 25 })),
+    },
+  },
 ];
 
 /** A message of 4 MiB, so the prefix says; `count` bytes of it. */
@@ -195,10 +204,10 @@ function resets(firstStream: number): Buffer {
 }
 
 /** 60 KiB in one block: a HEADERS frame and what is left in CONTINUATION frames. */
-async function openLargeCalls(target: Target, { fieldCount = 60, restMs = 0 } = {}): Promise<void> {
+async function openLargeCalls(target: Target, { fieldCount = 60, bytes = 60_000, restMs = 0 } = {}): Promise<void> {
   const block = callHeaders(
     NEXT,
-    Array.from({ length: fieldCount }, (_, at) => [`x-more-${at}`, 'm'.repeat(60_000 / fieldCount)] as const),
+    Array.from({ length: fieldCount }, (_, at) => [`x-more-${at}`, 'm'.repeat(bytes / fieldCount)] as const),
   );
   const connection = await RawConnection.greet(target);
   if (connection === undefined) return;

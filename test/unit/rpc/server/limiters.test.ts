@@ -406,6 +406,17 @@ describe('limiters of a gRPC server', () => {
       expect(count).to.be.at.least(FAULTS_MAX);
     });
 
+  it('blocks an address whose connections keep opening far more calls than their limit', async () => {
+    const block = callHeaders('/seqsvr.v1.RouteService/GetRoute');
+    const calls = Array.from({ length: 20 * CALLS_PER_CONNECTION_MAX }, (_, at) => headerFrames(block, 1 + 2 * at));
+    for (let count = 0; count < FAULTS_MAX / 8 && connections().blockedCount === 0; count += 1) {
+      const socket = await dial();
+      await cut(socket.resume().end(Buffer.concat([GREETING, ...calls])));
+      clock.flushDeferred();
+    }
+    expect(connections().blockedCount).to.equal(1);
+  });
+
   it('temporarily blocks an address that repeatedly floods header frames', async () => {
     // Headers without an end (CVE-2024-27316).
     const flood = Array.from({ length: 300 }, (_, at) => [`x-more-${at}`, 'm'.repeat(1_000)] as const);
