@@ -393,7 +393,8 @@ describe('the recipes of docs/readers.md on PostgreSQL', function () {
       });
       await work();
     } finally {
-      await asAdmin(replica, 'SELECT pg_wal_replay_resume()');
+      // After a long pause, the replay cancels every conflicting statement at once, even the one that resumes it.
+      await eventually('the replay resumes', () => asAdmin(replica, 'SELECT pg_wal_replay_resume()'));
     }
   }
 
