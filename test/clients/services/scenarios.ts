@@ -506,9 +506,8 @@ const ENDING: Scenarios = {
     const stopMs = Math.round(performance.now() - stoppedAtMs);
     console.log(`        stopped in ${stopMs} ms`);
     expect(stopMs).to.be.below(STOP_LIMIT_MS);
-    expect(new Set(await Promise.all(polls)), 'the status, and whether it has Retry-After').to.deep.equal(
-      new Set(['503 true']),
-    );
+    const endings = [...new Set(await Promise.all(polls))].join('; ');
+    expect(endings, 'the status, and whether it has Retry-After').to.equal('503 true');
     await until('the streams end', PROMPT_MS, () => streams.every(({ hasEnded }) => hasEnded) || undefined);
   },
 };
