@@ -237,7 +237,10 @@ const READING: Scenarios = {
     for (const id of ['kept', 'purged']) await running.succeed(routes.send(user, id, 'hello'));
     await Promise.all([offline.poll(), online.poll()]);
     await running.succeed(routes.delete(user, 'purged'));
-    await online.poll();
+    // The first page can deliver the tombstone early, while the cursor still waits at the number of the deleted row.
+    const tombstoneSeq = await lastSeqOf(running, user);
+    const signal = AbortSignal.timeout(CATCH_UP_LIMIT_MS);
+    while (BigInt(online.cursor) < tombstoneSeq) await online.poll(signal);
     await purge(running.database.admin, routes.isTombstone, { ...routes.mark, inbox: user });
     await running.succeed(routes.send(user, 'later', 'hello'));
     await Promise.all([offline.poll(), online.poll()]);
@@ -438,12 +441,8 @@ const ENDING: Scenarios = {
         .finally(() => (isCrashOver = true));
       await Promise.all([crash, ...times(4, change)]);
       await repeat(routes.send(user, 'last', 'hello'));
-      const { table, counter } = routes.mark;
-      const [last] = await running.database.admin.query(
-        `SELECT MAX(seq) AS seq FROM ${table} WHERE ${counter} = ?`,
-        user,
-      );
-      const hasCaughtUp = ({ cursor }: Device) => BigInt(cursor) >= BigInt(last!['seq'] as string);
+      const lastSeq = await lastSeqOf(running, user);
+      const hasCaughtUp = ({ cursor }: Device) => BigInt(cursor) >= lastSeq;
       await until(
         'all cursors pass the last message',
         CATCH_UP_LIMIT_MS,
@@ -581,6 +580,12 @@ async function expectEqual(running: RunningService, user: string, devices: reado
   const table = await running.messagesOf(user);
   for (const { messages } of devices)
     expect(messages, violation('a device differs from the table')).to.deep.equal(table);
+}
+
+async function lastSeqOf({ routes, database }: RunningService, user: string): Promise<bigint> {
+  const { table, counter } = routes.mark;
+  const [last] = await database.admin.query(`SELECT MAX(seq) AS seq FROM ${table} WHERE ${counter} = ?`, user);
+  return BigInt(last!['seq'] as string);
 }
 
 /** Waits until the service has sent nothing to its database for a second. */
