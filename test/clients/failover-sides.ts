@@ -14,6 +14,7 @@ import { PACKAGED_PROGRAM } from '../harness/built-package.ts';
 import { freeServePort, SERVE_OFFSETS } from '../harness/cluster/served-node.ts';
 import { freeBasePort, freePorts } from '../harness/ports.ts';
 import { run } from '../harness/processes/run.ts';
+import { isAtLeast } from '../harness/releases/released.ts';
 import { until } from '../harness/until.ts';
 import { UnitService } from './failover-service.ts';
 import { type Site, TUNED } from './failover-systems.ts';
@@ -50,6 +51,7 @@ export interface Side {
 export async function seqsvrSide(program: string, layout: Layout, site: LocalSite): Promise<Side> {
   const { folder } = site;
   const root = resolve(program, '../../../..');
+  const manifest: { version: string } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'));
   const library: { SeqClient: typeof SeqClient } = await import(
     pathToFileURL(join(root, 'dist/src/client/client.js')).href
   );
@@ -62,8 +64,8 @@ export async function seqsvrSide(program: string, layout: Layout, site: LocalSit
   const seqctl = (...args: string[]) => run([process.execPath, join(root, 'bin/seqctl'), ...args]);
   const startCluster = async (units: readonly string[], flags: readonly string[]): Promise<UnitService[]> => {
     const services = await startServices(units, site);
-    // The stores of a release create their cluster by themselves.
-    if (program === PACKAGED_PROGRAM)
+    // The stores of earlier releases create their cluster by themselves.
+    if (isAtLeast(manifest, '0.12.0'))
       await until('the cluster is created', CREATE_LIMIT_MS, () => seqctl('cluster', 'create', '--yes', ...flags));
     return services;
   };

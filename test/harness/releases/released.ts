@@ -125,7 +125,7 @@ export function hasOwnCeilings({ level }: Release): boolean {
 }
 
 /** Whether the release is the one of that version, or a later one. */
-export function isAtLeast(release: Release, version: string): boolean {
+export function isAtLeast(release: Pick<Release, 'version'>, version: string): boolean {
   return release.version.localeCompare(version, 'en', { numeric: true }) >= 0;
 }
 
